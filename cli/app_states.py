@@ -16,14 +16,14 @@ def state_name(value: str) -> str:
 
 
 def app_state(app: AppSummary) -> str:
-    """Return one word for the state of an app's release and replicas. An older daemon omits some fields."""
-    if app.get("stopped"):
+    """Return one word for the state of an app's release and replicas."""
+    if app["stopped"]:
         return "stopped"
     if app["state"] != "stable":
         return state_name(app["state"])
-    if app.get("idle"):
+    if app["idle"]:
         return "idle"
-    wanted, healthy, asleep = app["replicas"], app["healthy"], app.get("asleep", 0)
+    wanted, healthy, asleep = app["replicas"], app["healthy"], app["asleep"]
     if not wanted:
         return "stopped"
     if healthy + asleep >= wanted:

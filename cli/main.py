@@ -9,13 +9,12 @@ import argparse
 import importlib
 import io
 import os
-import re
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO
 
 from cli.parsing import ELSEWHERE, Parser, near, walk
-from mesh.errors import FailedError, FreecloudError, UpgradeNeeded, UsageError
+from mesh.errors import FailedError, FreecloudError, UsageError
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "up": ("cli.commands.up", "start this node, creating a new mesh on first use"),
@@ -97,7 +96,7 @@ def _guarded(arguments: list[str]) -> int:
         sys.stdout.flush()
         raise
     except FreecloudError as error:
-        return output.fail(_explained(error))
+        return output.fail(error)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -105,18 +104,6 @@ def _guarded(arguments: list[str]) -> int:
         _silence(sys.stdout)
         what = f"cannot access {error.filename}" if error.filename is not None else "operating system error"
         return output.fail(FailedError(what, why=error.strerror or str(error)))
-
-
-def _explained(error: FreecloudError) -> FreecloudError:
-    """Name the cause if the node is too old to have the routes that a command needs."""
-    new_routes = (
-        r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes|registries|images|projects|git|dns|users)\b"
-        r"|audit\b|folders\b|catalog\b|installations\b|nodes/[^/]+/wake$|apps/[^/]+/(removal|follow|requests)$|ingress/keepalived$)"
-    )
-    if error.stable_code == "not-found" and re.search(new_routes, error.what):
-        hint = "upgrade freecloud on that node and restart its daemon"
-        return UpgradeNeeded("the node's version does not have this command", hint=hint)
-    return error
 
 
 def _silence(*streams: TextIO) -> None:

@@ -126,13 +126,16 @@ def home_of(options: argparse.Namespace) -> Path:
         raise UsageError(f"cannot expand {path}", why=why, hint="give a full path with --home") from error
 
 
-def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: float = 60.0) -> Client:
+def client_of(
+    options: argparse.Namespace, *, tell_age: bool = True, unlock_s: float = 60.0, checks_level: bool = True
+) -> Client:
     """The daemon that this command talks to. What it answers without a quorum is said to be old, on stderr.
 
     Args:
         options: Of the command.
         tell_age: Whether it is.
         unlock_s: How long a keyring that holds the token may take: it may ask its owner for a password first.
+        checks_level: Whether to refuse a daemon that is too old for this command.
     """
     from daemon.client import Client
 
@@ -140,7 +143,7 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
     if name := mesh_of(options):
         from cli.meshes.selection import selected_client
 
-        return selected_client(name, on_stale)
+        return selected_client(name, on_stale, checks_level=checks_level)
     node, token = node_of(options), None
     socket_path = Path() if node else home_of(options) / "run" / "daemon.sock"  # a remote client needs no home
     if node:
@@ -152,8 +155,10 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
     if getattr(options, "mesh", None):
         from cli.meshes.selection import Overridden
 
-        return Overridden(options.mesh, overriding(options), socket_path, node, token, on_stale)
-    return Client(socket_path, node=node, token=token, on_stale=on_stale)
+        return Overridden(
+            options.mesh, overriding(options), socket_path, node, token, on_stale, checks_level=checks_level
+        )
+    return Client(socket_path, node=node, token=token, on_stale=on_stale, checks_level=checks_level)
 
 
 def node_of(options: argparse.Namespace) -> str | None:

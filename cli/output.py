@@ -211,7 +211,7 @@ def warn(text: str) -> None:
 
 def asleep(counts: Mapping[str, object]) -> str:
     """Return the text that follows a count of healthy replicas if others are asleep."""
-    return f", {counts['asleep']} asleep" if counts.get("asleep") else ""
+    return f", {counts['asleep']} asleep" if counts["asleep"] else ""
 
 
 def count(number: int, noun: str) -> str:

@@ -29,7 +29,7 @@ def _row(score: ReplicaScore) -> list[str]:
         f"{score['score']:.2f}" + (" (avoided)" if score["avoided"] else ""),
         str(score["in_flight"]),
         f"{score['latency_ms']:.0f} ms" if score["latency_ms"] > 20 else "<=20 ms",
-        f"x{score.get('distance_factor', 1):g}",
+        f"x{score['distance_factor']:g}",
         f"x{score['zone_factor']:g}",
         f"x{score['pressure_factor']:.3g}" + (f" ({used})" if used else ""),
     ]

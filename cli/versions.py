@@ -1,7 +1,4 @@
-"""Formats nodes' software versions and feature levels (compatibility numbers), for `status` and `nodes list`.
-
-A daemon of an older version sends no feature levels, so every field is optional here.
-"""
+"""Formats nodes' software versions and feature levels (compatibility numbers), for `status` and `nodes list`."""
 
 from __future__ import annotations
 
@@ -27,15 +24,13 @@ def version_text(version: str | None, level: int | None) -> str:
 
 def are_mixed(nodes: Sequence[Node]) -> bool:
     """Return whether these nodes are known to run different versions."""
-    versions, levels = {node["version"] for node in nodes}, {node.get("feature_level") for node in nodes}
+    versions, levels = {node["version"] for node in nodes}, {node["feature_level"] for node in nodes}
     return len(versions - {None}) > 1 or len(levels - {None}) > 1
 
 
 def version_fields(status: Status) -> dict[str, str]:
     """Return one line if all nodes agree; otherwise the nodes by version, and what the upgrade is waiting for."""
-    node, mesh_level = status["node"], status["mesh"]["feature_level"]
-    if "feature_level" not in node:
-        return {"version": node["version"] + (f"; the mesh is at feature level {mesh_level}" if mesh_level else "")}
+    node = status["node"]
     groups = {(node["version"], node["feature_level"]): [node["name"]]}
     for other in status["sees"]:
         if (level := other["feature_level"]) is not None:
@@ -76,10 +71,7 @@ def upgrade_text(upgrade: Upgrade, states: Mapping[str, str]) -> str:
 def mismatch_warning(status: Status) -> str:
     """Return a warning if this command and the daemon that answered are different versions, or else ""."""
     node = status["node"]
-    level, own = node.get("feature_level"), version_text(VERSION, FEATURE_LEVEL)
-    if level is None:
-        older = "an older daemon, which does not report the progress of an upgrade"
-        return f"this command is {own}, but {node['name']} runs {older}; {RESTART}"
+    level, own = node["feature_level"], version_text(VERSION, FEATURE_LEVEL)
     if (node["version"], level) == (VERSION, FEATURE_LEVEL) or (node["version"] == VERSION and "hold" in status):
         return ""
     advice = "upgrade the older one, and restart the daemon if it was upgraded"

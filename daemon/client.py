@@ -14,14 +14,26 @@ import re
 import socket
 import ssl
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import quote, urlsplit
 
 from daemon import client_environment as environment
 from daemon.sending import body_of
-from mesh.errors import FailedError, FreecloudError, Kind, ProtocolError, UnreachableError, UsageError, rebuild
+from daemon.version import MINIMUM_LEVEL
+from mesh.errors import (
+    FailedError,
+    FreecloudError,
+    Kind,
+    MissingError,
+    ProtocolError,
+    RefusedError,
+    UnreachableError,
+    UpgradeNeeded,
+    UsageError,
+    rebuild,
+)
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
 LINE_BYTES_MAX = 128 * 1024 * 1024  # the largest row of a table, if JSON takes six bytes for each of its own
@@ -30,6 +42,7 @@ CONNECT_TIMEOUT_S = 5.0
 DEFAULT_TIMEOUT_S = 30.0
 DEFAULT_PORT = 6780
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+READS = ("GET", "HEAD")
 LOOK_THERE = "run `freecloud status` on that node to see its API address"
 TOKEN = re.compile(r"fct_[0-9a-f]+_[A-Za-z0-9-]+_([0-9a-f]{64})")
 
@@ -39,6 +52,18 @@ UNPERFORMED = frozenset({"unavailable", "no-quorum", "unreachable", "postgres.un
 RETRY_PAUSE_S = 0.5
 PROOF_BYTES_MAX = 4096
 PROOF_S = 10.0
+
+
+def is_change(method: str, headers: dict[str, str]) -> bool:
+    """Check whether a request may change something. A terminal begins with a GET."""
+    return method not in READS or "Upgrade" in headers
+
+
+def too_old(version: str = "") -> UpgradeNeeded:
+    """Build the error for a daemon whose feature level is below `MINIMUM_LEVEL`."""
+    what = f"the node's version, {version}, is too old" if version else "the node's version is too old"
+    why = f"this command needs a node that supports feature level {MINIMUM_LEVEL}"
+    return UpgradeNeeded(what, why=why, hint="run `freecloud upgrade`")
 
 
 def is_proof(proof: object, secret: str, certificate: bytes) -> bool:
@@ -102,6 +127,7 @@ class Client:
         node: https://HOST:PORT (or http:// for loopback) of a node elsewhere.
         token: An API token, needed with `node`.
         on_stale: Called before a response is read, with the seconds for which the node has had no leader.
+        checks_level: Whether to refuse a daemon below `MINIMUM_LEVEL`, before any request changes something.
     """
 
     def __init__(
@@ -111,7 +137,9 @@ class Client:
         node: str | None = None,
         token: str | None = None,
         on_stale: Callable[[float], None] = lambda seconds: None,
+        checks_level: bool = False,
     ) -> None:
+        self._is_level_unknown = checks_level
         self._on_stale = on_stale
         self._socket_path = socket_path
         self._node = node
@@ -251,6 +279,43 @@ class Client:
             return connection.detach()
 
     def _request(
+        self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
+    ) -> tuple[_Closing, http.client.HTTPResponse]:
+        """Send a request. The first one also checks the daemon's level, which a response's header usually gives."""
+        if self._is_level_unknown and is_change(method, headers):
+            self._check_level()
+        try:
+            connection, response = self._exchange(method, path, payload, headers, timeout)
+        except (MissingError, UsageError):  # this is how an old daemon refuses a route or a parameter
+            if self._is_level_unknown:
+                self._check_level()
+            raise
+        if self._is_level_unknown:
+            with ExitStack() as on_failure:
+                on_failure.enter_context(connection)
+                self._check_level(response.headers.get("Freecloud-Feature-Level", ""))
+                on_failure.pop_all()
+        return connection, response
+
+    def _check_level(self, announced: str = "") -> None:
+        """Raise UpgradeNeeded if the daemon is too old. Ask for its level, unless it has announced a sufficient one."""
+        if not announced.isdecimal() or int(announced) < MINIMUM_LEVEL:
+            try:
+                node = self._get_unchecked("/v1/status")["node"]
+            except RefusedError as error:
+                if error.stable_code != "scope":
+                    raise
+                node = self._get_unchecked("/v1/session")  # a token for one app may not read the status
+            if node.get("feature_level", 0) < MINIMUM_LEVEL:
+                raise too_old(node.get("version", ""))
+        self._is_level_unknown = False
+
+    def _get_unchecked(self, path: str) -> Any:
+        connection, response = self._exchange("GET", path, None, {}, DEFAULT_TIMEOUT_S)
+        with connection:
+            return self._document(response)
+
+    def _exchange(
         self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
     ) -> tuple[_Closing, http.client.HTTPResponse]:
         connection = self._connection()

@@ -210,7 +210,7 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
 
     home = home_of(options)
     with announced(socket := home / "run" / "daemon.sock"), _Progress() as progress:
-        yield Context(Client(socket), home, progress.show, progress.warn)
+        yield Context(Client(socket, checks_level=True), home, progress.show, progress.warn)
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:

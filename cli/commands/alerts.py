@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, common
-from mesh.errors import MissingError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.alerts import Alert, Alerts
@@ -21,11 +20,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    try:
-        found: Alerts = client_of(options).get("/v1/alerts", all=int(options.all))
-    except MissingError as error:
-        hint = "upgrade freecloud on that node and restart its daemon"
-        raise UpgradeNeeded("the node's version does not have this command", hint=hint) from error
+    found: Alerts = client_of(options).get("/v1/alerts", all=int(options.all))
     if options.json:
         output.result(found)
         return 0

@@ -13,7 +13,7 @@ from cli import output
 from cli.commands import exec_input
 from cli.options import about, client_of
 from daemon.client import Client, segment
-from mesh.errors import FreecloudError, UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from cli.commands.exec_session import Input
@@ -62,18 +62,11 @@ def run(options: argparse.Namespace) -> int:
         request["user"] = options.user
     if options.json:
         return _finish(options, _run_lines(options, client, path, request))
-    from cli.commands.exec_session import Input, run_session
+    from cli.commands.exec_session import run_session
 
     tty = options.tty or (not options.no_tty and _wants_terminal(options))
     stdin = _input_of(options, tty=tty)
-    try:
-        status, reason = run_session(client, path, {**request, "tty": tty, "term": _terminal_type()}, stdin)
-    except FreecloudError as error:
-        if error.stable_code != UpgradeNeeded.code or options.stdin or options.tty or options.user:
-            raise
-        if tty or (stdin is Input.ON_DEMAND and exec_input.has_data()):
-            output.warn(f"the command gets no input or terminal, because {error.why}")
-        return _finish(options, _run_lines(options, client, path, request))
+    status, reason = run_session(client, path, {**request, "tty": tty, "term": _terminal_type()}, stdin)
     if reason:
         output.note(f"freecloud: {reason}")
     return status if tty or options.stdin else _finish(options, status)
@@ -124,7 +117,7 @@ def _terminal_type() -> str:
 
 
 def _run_lines(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
-    """Run the command without input, by the route that every version has. Return its exit status."""
+    """Run the command without input. Return its exit status."""
     status = 1
     event: ExecLine
     for event in client.lines("POST", path, body=request):

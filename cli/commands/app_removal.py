@@ -49,20 +49,17 @@ def run(options: argparse.Namespace) -> int:
     else:
         for line in removal_lines(answer):
             output.line(line)
-    for site in answer.get("sites", []):  # an older daemon sends none
+    for site in answer.get("sites", []):
         output.note(f"its site at {site['provider']} stays online; delete it with {sites_apps.removal_command(site)}")
     return 0
 
 
 def removal_lines(answer: AppRemoved) -> Iterator[str]:
-    is_done = answer.get("done", True)
+    is_done = answer["done"]
     yield f"{answer['name']} {'was' if is_done else 'would be'} removed"
-    if "effects" not in answer:  # an older daemon
-        yield "  deleted its releases, its own secrets and its domains"
-        return
     for verb, past, things in _changes(answer["effects"]):
         yield f"  {past if is_done else f'would {verb}'} {things}"
-    for name in (f"{answer['name']}/{each}" for each in answer["effects"].get("volumes", [])):
+    for name in (f"{answer['name']}/{each}" for each in answer["effects"]["volumes"]):
         yield f"  {'kept' if is_done else 'would keep'} the volume {name}; `freecloud volumes rm {name}` deletes it"
 
 

@@ -52,9 +52,13 @@ def set_settings(options: argparse.Namespace) -> int:
             raise UsageError(f"{key} is given twice")
         values[key] = value
     secrets = read_env_files([Path(name) for name in options.env_file or ()])
-    more = {"remove": options.remove, "secrets": secrets, "remove_secrets": options.remove_secret}
-    request = {"set": values, "unset": options.unset or []}
-    request |= {field: given for field, given in more.items() if given}  # an older node refuses these fields
+    request = {
+        "set": values,
+        "unset": options.unset or [],
+        "remove": options.remove or [],
+        "secrets": secrets,
+        "remove_secrets": options.remove_secret or [],
+    }
     if not any(request.values()):
         raise UsageError("no setting to change", hint="give KEY=VALUE, such as resources.memory=512Mi")
     return _plan(options, request) if options.plan else _change(options, request)
@@ -93,8 +97,8 @@ def print_settings(settings: list[Setting], *, with_defaults: bool) -> None:
 
 def commit_of(release: App | ReleaseDetails) -> str:
     """Abbreviate a release's commit; return "" if it has none."""
-    commit = (release.get("commit") or "")[:COMMIT_DIGITS]
-    return f"{commit} (dirty)" if commit and release.get("dirty") else commit
+    commit = (release["commit"] or "")[:COMMIT_DIGITS]
+    return f"{commit} (dirty)" if commit and release["dirty"] else commit
 
 
 def described(release: App | ReleaseDetails) -> str:

@@ -13,14 +13,14 @@ def fields(app: App) -> dict[str, str]:
     """Return the lines for `apps show`. A web app's port matters only if another app uses it."""
     found = {
         "access": app.get("access", ""),
-        "port": str(app.get("port") or "") if app["kind"] == "service" or app.get("used_by") else "",
+        "port": str(app["port"] or "") if app["kind"] == "service" or app["used_by"] else "",
         **_findings(app),
         "processes": ", ".join(app.get("processes", ())),
         "process of": app.get("main_app", ""),
-        "uses": ", ".join(map(_used, app.get("uses", ()))),
+        "uses": ", ".join(map(_used, app["uses"])),
         "networks": describe_networks(app.get("networks", ())),
         "internal": "it reaches only the apps that it uses and those on its networks" if app.get("internal") else "",
-        "used by": ", ".join(app.get("used_by", ())),
+        "used by": ", ".join(app["used_by"]),
     }
     return {label: text for label, text in found.items() if text}
 

@@ -103,7 +103,7 @@ def list_apps(options: argparse.Namespace) -> int:
         ]
         for app in answer["apps"]
     ]
-    sites = answer.get("sites", [])  # an older daemon sends none
+    sites = answer["sites"]
     empty = "" if sites else "no apps; deploy one with `freecloud deploy`"
     output.table(["name", "state", "release", "healthy", "url"], rows, empty=empty)
     if rows and sites:
@@ -113,7 +113,7 @@ def list_apps(options: argparse.Namespace) -> int:
 
 
 def _replicas(app: AppSummary) -> str:
-    if app.get("stopped"):
+    if app["stopped"]:
         return f"{app['replicas_at_start']} after `freecloud apps start {app['name']}`"
     return f"{app['healthy']} of {app['replicas']} healthy{output.asleep(app)}"
 
@@ -154,7 +154,7 @@ def show_app(options: argparse.Namespace) -> int:
     rows = [
         [
             replica["id"],
-            "asleep" if replica.get("asleep") else replica["health"],
+            "asleep" if replica["asleep"] else replica["health"],
             str(replica["release"]),
             replica["node"],
             replica["zone"] or "-",
@@ -170,17 +170,17 @@ def show_app(options: argparse.Namespace) -> int:
     if published := app.get("published"):
         output.line("")
         app_ports.print_published(app["name"], published)
-    if settings := app.get("settings"):  # an older daemon sends none of these fields
+    if settings := app["settings"]:
         output.line("")
         app_settings.print_settings(settings, with_defaults=options.all)
-    if jobs := app.get("cron"):
+    if jobs := app["cron"]:
         output.line("")
         rows = [[job["name"], job["schedule"], job["next_at"] or "-", job["command"]] for job in jobs]
         output.table(["cron job", "schedule (UTC)", "next run", "command"], rows)
-    if runs := app.get("runs"):
+    if runs := app["runs"]:
         output.line("")
         _print_runs(runs)
-    if sites := app.get("sites", []):
+    if sites := app["sites"]:
         output.line("")
         sites_apps.print_sites(sites)
     for debt in app["debts"]:
@@ -277,7 +277,7 @@ def why_app(options: argparse.Namespace) -> int:
         output.sentence(survival["summary"].partition(": ")[0] + ":" * bool(survival["obstacles"]))
         for each in survival["obstacles"]:
             output.sentence(f"{each['text']}; {each['cure']}", mark="  -")
-    print_scores(answer.get("scores", []))
+    print_scores(answer["scores"])
     return 0
 
 
@@ -291,7 +291,7 @@ def scale_app(options: argparse.Namespace) -> int:
 def rollback_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/rollback"
     answer: RolledBack = client_of(options).post(path, {"to": options.to}, timeout=ROLLBACK_TIMEOUT_S)
-    for change in () if options.json else answer.get("changes", ()):
+    for change in () if options.json else answer["changes"]:
         output.note(f"  {change['text']}", as_is=True)
     if "snapshot" in answer and not options.json:
         output.note(f"the volumes are not rolled back; snapshot {answer['snapshot']} holds them as they are now")

@@ -55,17 +55,12 @@ def list_tokens(options: argparse.Namespace) -> int:
             f"app {token['app']}" if "app" in token else " ".join(token["scopes"]),
             token["created_at"],
             token["expires_at"],
-            _kind(token["id"]),
+            token["kind"],
         ]
         for token in answer["tokens"]
     ]
     output.table(["id", "name", "scopes", "created", "expires", "kind"], rows, empty="no API tokens")
     return 0
-
-
-def _kind(token_id: str) -> str:
-    """Tell the kind from the id, because an older daemon lists sign-ins without the `kind` field."""
-    return "browser" if token_id.startswith("browser-") else "api"
 
 
 def create_token(options: argparse.Namespace) -> int:
@@ -90,6 +85,6 @@ def revoke_token(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
     else:
-        kind = "sign-in" if _kind(answer["id"]) == "browser" else "API token"
+        kind = "sign-in" if answer["id"].startswith("browser-") else "API token"
         output.note(f"{kind} {answer['id']} was revoked")
     return 0

@@ -14,13 +14,13 @@ CHANGES_SHOWN = 5
 
 def bounds(app: AppSummary) -> str:
     """Return the text that follows the count of an autoscaled app's replicas."""
-    settings = app.get("autoscale")
+    settings = app["autoscale"]
     return f" (autoscale {settings['min']}-{settings['max']})" if settings else ""
 
 
 def fields(app: App) -> dict[str, str]:
     """Return the settings and the current signals, if the app autoscales."""
-    settings, autoscaler = app.get("autoscale"), app.get("autoscaler")
+    settings, autoscaler = app["autoscale"], app.get("autoscaler")
     if not settings or not autoscaler:
         return {}
     targets = [

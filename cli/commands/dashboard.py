@@ -9,7 +9,6 @@ from urllib.parse import urlsplit
 
 from cli import output
 from cli.options import client_of, common, mesh_of, node_of
-from mesh.errors import FreecloudError, Kind, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -54,13 +53,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _create_link(client: Client, scopes: list[str] | None) -> SignInLink:
-    try:
-        link: SignInLink = client.post("/v1/sign-in-links", {"scopes": sorted(set(scopes or ["admin"]))})
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING:
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version has no dashboard", hint=hint) from error
-        raise
+    link: SignInLink = client.post("/v1/sign-in-links", {"scopes": sorted(set(scopes or ["admin"]))})
     return link
 
 

@@ -30,7 +30,7 @@ def add_page_check_flag(parser: argparse.ArgumentParser) -> None:
 
 
 def with_page_check(options: argparse.Namespace, request: dict[str, Any]) -> dict[str, Any]:
-    """Add `--no-page-check` to a request, but only if it was given, because an older node refuses the field."""
+    """Add `--no-page-check` to a request, if it was given."""
     return request | {"no_page_check": True} if getattr(options, "no_page_check", False) else request
 
 
@@ -45,7 +45,7 @@ def cancelled_by_interrupt(client: Client) -> Iterator[dict[str, str]]:
         yield {"Freecloud-Job": job_id}
     except KeyboardInterrupt:
         try:
-            with suppress(MissingError):  # it has ended, will not start, or ends with its connection on an older node
+            with suppress(MissingError):  # it has ended, or will not start
                 client.call("DELETE", f"/v1/jobs/{job_id}", timeout=CANCEL_S)
         except FreecloudError as error:
             output.warn(f"the deploy may continue, because it could not be cancelled: {error}")
@@ -72,7 +72,7 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
                 if is_news:
                     shown = event["text"]
                     progress.show(shown)
-                if lines := event.get("output"):
+                if lines := event["output"]:
                     streamed.extend(lines)
                     progress.end()
                     output.block("\n".join(f"  {one_line(line)}" for line in lines))
@@ -84,7 +84,7 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if not options.json:
         _report(final, streamed, usable_urls(options, final["urls"]))
-        for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
+        for warning in final["warnings"]:  # those of earlier lines are repeated here, or resolved
             output.warn(warning)
     return 0 if final["outcome"] in ("healthy", "stopped") else 1
 
@@ -114,7 +114,7 @@ def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> 
         return
     if final["outcome"] != "healthy":
         output.note(f"freecloud: {final['text']}")
-        times = final.get("log_at") or [""] * len(final["log"])
+        times = final["log_at"] or [""] * len(final["log"])
         for at, log_line in unseen_lines(list(zip(times, final["log"], strict=True)), streamed):
             output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
         return

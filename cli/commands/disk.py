@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import argparse
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import about, client_of, common, verb, verbs
 from daemon.base.sizes import format_size
-from mesh.errors import MissingError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.disk import DiskPruned, DiskUsage
@@ -30,7 +29,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def show(options: argparse.Namespace) -> int:
-    usage: DiskUsage = _request(options, "GET", "/v1/disk", query={"node": options.only}, timeout=MEASURE_S)
+    usage: DiskUsage = client_of(options).call("GET", "/v1/disk", query={"node": options.only}, timeout=MEASURE_S)
     if options.json:
         output.result(usage)
     else:
@@ -42,7 +41,7 @@ def show(options: argparse.Namespace) -> int:
 
 def prune(options: argparse.Namespace) -> int:
     body = {"node": options.only, "all": options.all}
-    pruned: DiskPruned = _request(options, "POST", "/v1/disk/prune", body=body, timeout=PRUNE_S)
+    pruned: DiskPruned = client_of(options).call("POST", "/v1/disk/prune", body=body, timeout=PRUNE_S)
     if options.json:
         output.result(pruned)
     else:
@@ -55,16 +54,6 @@ def prune(options: argparse.Namespace) -> int:
         _print_warnings(pruned, "pruned")
     has_failed = any(each["reason"] == "failed" for each in pruned["unanswered"])
     return 1 if has_failed or pruned["warnings"] or not pruned["nodes"] else 0
-
-
-def _request(options: argparse.Namespace, method: str, path: str, **details: Any) -> Any:
-    try:
-        return client_of(options).call(method, path, **details)
-    except MissingError as error:
-        if options.only:
-            raise
-        hint = "upgrade freecloud on that node and restart its daemon"
-        raise UpgradeNeeded("the node's version does not have this command", hint=hint) from error
 
 
 def _print_sizes(usage: DiskUsage) -> None:

@@ -26,7 +26,7 @@ from cli.options import client_of, common, home_of, is_linux, node_of
 from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum
 from daemon.client import Client
 from daemon.version import VERSION
-from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
+from mesh.errors import FreecloudError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Finding, Findings
@@ -238,13 +238,13 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
     if not node["trusted"]:
         text = f"this untrusted node is connected to {output.count(status['links'], 'trusted node')}"
         yield _finding(status["links"] > 0, text, "start a trusted node, or check this machine's network")
-        yield from _sandbox(node) if node.get("sandbox_problems") else ()
+        yield from _sandbox(node) if node["sandbox_problems"] else ()
         return
     versions = sorted({other["version"] for other in nodes if other["version"]})
     if len(versions) > 1:
         yield _finding(False, f"nodes run different versions: {', '.join(versions)}", "upgrade the older nodes")
     yield from _sandbox(node)
-    yield from node_findings(client) if any("why_no_containers" in other for other in nodes) else ()
+    yield from node_findings(client)
     agrees = quorum["has_quorum"]
     text = "the mesh has a quorum" if agrees else "the mesh has no quorum"
     if not any(each["code"] == "no-quorum" for each in status.get("outages", [])):
@@ -259,11 +259,11 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
         yield _finding(False, "; ".join([outage["summary"], *outage["effects"]]), outage["hint"])
     for other in nodes:
         if other["state"] == "down" and not any(other["name"] in each["nodes"] for each in outages):
-            advice = advice_for_down_node(other["name"], is_hosted=bool(other.get("hosted")))
+            advice = advice_for_down_node(other["name"], is_hosted=bool(other["hosted"]))
             yield _finding(False, f"{other['name']} is down", advice)
     told = tuple(f"{other['name']} is down" for other in nodes if other["state"] == "down")
     told += tuple(text for outage in outages for text in outage["warnings"])
-    told += SANDBOX_WARNINGS if "sandbox_problems" in node else ()
+    told += SANDBOX_WARNINGS
     told += tuple(certificate["warnings"]) if certificate else ()
     is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1
     if exposure := status.get("exposure"):  # it may be what the owner wants, so it fails no check
@@ -277,10 +277,10 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
 
 
 def _certificate(client: Client) -> ApiCertificate | None:
-    """Get the API's certificate. Older and untrusted nodes do not report one."""
+    """Get the API's certificate. An untrusted node does not report one."""
     try:
         certificate: ApiCertificate = client.get("/v1/certificate")
-    except (MissingError, RefusedError):
+    except RefusedError:
         return None
     return certificate
 
@@ -297,7 +297,7 @@ def _certificate_findings(certificate: ApiCertificate) -> Iterator[Finding]:
 def _sandbox(node: ThisNode) -> Iterator[Finding]:
     """Name the sandbox, and say why each stronger level is unavailable. That is only a note if a weaker one works."""
     level = node["sandbox"].partition(",")[0]  # the name may go on with ", open network"
-    problems = node.get("sandbox_problems", [])
+    problems = node["sandbox_problems"]
     text = f"app sandbox is {node['sandbox']}" + (f": {LACKS[level]}" if LACKS.get(level) else "")
     hint = "fix one of the causes below" if problems else "upgrade the node to see the cause"
     yield _finding(level != "none", text, hint)

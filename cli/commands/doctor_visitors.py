@@ -36,7 +36,7 @@ def loop_findings(client: Client) -> Iterator[Finding]:
     except FreecloudError as error:
         yield _failed(f"cannot check for redirect loops: {error.what}", error.hint)
         return
-    for loop in ingress.get("redirect_loops", ()):  # an older daemon sends none
+    for loop in ingress["redirect_loops"]:
         text = f"{loop['app']} seems to be in a redirect loop for requests from {loop['peer'] or 'a trusted proxy'}"
         hint = "make the proxy send X-Forwarded-Proto, and the app trust that header"
         if peer := loop["peer"]:

@@ -33,7 +33,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    client = client_of(options)
+    client = client_of(options, checks_level=False)
     progress = output.Progress()
     event: StopLine
     last: StopLine = {"text": "", "stopped": False}

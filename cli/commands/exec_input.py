@@ -26,11 +26,6 @@ def wait_input(timeout_s: float | None) -> bool:
     return sys.platform == "win32" or bool(select.select([STDIN], [], [], timeout_s)[0])
 
 
-def has_data() -> bool:
-    """Check, without waiting or consuming, whether stdin has or may have data."""
-    return wait_input(0) and peek() != b""
-
-
 def peek() -> bytes | None:
     """Return the first bytes of a readable stdin and leave them there; b"" at its end, None if that is impossible."""
     mode = os.fstat(STDIN).st_mode

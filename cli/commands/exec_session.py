@@ -22,12 +22,10 @@ from cli.commands import exec_input
 from cli.commands.terminal_filter import TerminalFilter
 from daemon.client import Client, problem_to_error
 from daemon.client_websocket import WebSocket, open_websocket
-from mesh.errors import FailedError, FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded
+from mesh.errors import FailedError, FreecloudError, ProtocolError, UnreachableError
 
 PIECE_BYTES = 32 * 1024
 FIRST_INPUT_S_MAX = 5.0
-OLD_REFUSAL = "refused"
-"""The error code with which a node without this route refuses the WebSocket. Newer nodes give more specific codes."""
 
 
 class Input(Enum):
@@ -37,18 +35,8 @@ class Input(Enum):
 
 
 def run_session(client: Client, path: str, request: dict[str, Any], stdin: Input) -> tuple[int, str]:
-    """Run a command and return its exit status, and the reason if the node ended it.
-
-    Raises:
-        UpgradeNeeded: A node is too old for sessions; the command was not started and stdin was not read.
-    """
-    try:
-        connection = open_websocket(client, path)
-    except FreecloudError as error:
-        if error.stable_code != OLD_REFUSAL:
-            raise
-        why = "the node that serves the API runs an older version"
-        raise UpgradeNeeded("cannot attach to the command", why=why, hint="upgrade that node") from error
+    """Run a command and return its exit status, and the reason if the node ended it."""
+    connection = open_websocket(client, path)
     with closing(connection):
         if not request["tty"]:
             return _Session(connection, request, stdin).run()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of, common, duration_ms
-from mesh.errors import FreecloudError, Kind, RefusedError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import RefusedError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -35,13 +35,8 @@ def run(options: argparse.Namespace) -> int:
         raise UsageError("--timeout needs --can-stop --wait")
     if options.can_stop:
         return _run_stop_check(options)
-    try:
-        answer: Health = client_of(options, tell_age=False).get("/readyz" if options.ready else "/healthz")
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING:
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version has no health check", hint=hint) from error
-        raise
+    client = client_of(options, tell_age=False, checks_level=False)  # a probe must stay one cheap request
+    answer: Health = client.get("/readyz" if options.ready else "/healthz")
     if options.json:
         output.result(answer)
     else:
@@ -76,13 +71,7 @@ def _run_stop_check(options: argparse.Namespace) -> int:
 
 
 def _ask(client: Client) -> StopCheck:
-    try:
-        check: StopCheck = client.call("GET", "/v1/daemon/can-stop", timeout=ASK_S)
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING:
-            hint = "see `can lose` and the warnings of `freecloud status` instead"
-            raise UpgradeNeeded("the node's version cannot check whether it can stop", hint=hint) from error
-        raise
+    check: StopCheck = client.call("GET", "/v1/daemon/can-stop", timeout=ASK_S)
     return check
 
 

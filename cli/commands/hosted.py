@@ -6,8 +6,7 @@ import argparse
 import os
 import stat
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +15,7 @@ from cli.commands.node_traffic import allowance_note
 from cli.options import about, add_exposure_flags, client_of, verb
 from cli.providers.connect import add_token_flags
 from daemon.client import segment
-from mesh.errors import FreecloudError, UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 from scheduler.providers.catalog import ALIASES, PROVIDERS
 
 if TYPE_CHECKING:
@@ -191,8 +190,7 @@ def _add_manual_node(options: argparse.Namespace) -> int:
     if not options.url:
         raise UsageError("--provider manual needs --url", hint="give the public URL that the host gives the container")
     given = {name: getattr(options, name) for name in ("provider", "url", "name", "zone", "labels", "sleeps")}
-    with _explaining_old_nodes():
-        answer: HostedVariables = client_of(options).post("/v1/nodes", {key: one for key, one in given.items() if one})
+    answer: HostedVariables = client_of(options).post("/v1/nodes", {key: one for key, one in given.items() if one})
     make_output_private()
     _print(options, answer)
     if not options.json:
@@ -213,8 +211,7 @@ def refresh_node(options: argparse.Namespace) -> int:
         from cli.providers import nodes
 
         return nodes.refresh_node(options, client, record)
-    with _explaining_old_nodes():
-        answer: HostedVariables = client.get(f"/v1/nodes/{segment(options.name)}/variables")
+    answer: HostedVariables = client.get(f"/v1/nodes/{segment(options.name)}/variables")
     _print(options, answer)
     if not options.json:
         output.note(f"set this on the service at {answer['url']}, keep its FREECLOUD_IDENTITY, and restart it")
@@ -239,14 +236,3 @@ def _print(options: argparse.Namespace, answer: HostedVariables) -> None:
     output.finish()  # so that the variables come first when both streams go to one pipe
     for notice in answer["notices"]:
         output.warn(notice)
-
-
-@contextmanager
-def _explaining_old_nodes() -> Iterator[None]:
-    try:
-        yield
-    except FreecloudError as error:
-        if error.stable_code != "method" and "/v1/nodes/" not in error.what:  # only a missing route is named by path
-            raise
-        hint = "upgrade freecloud on that node and restart its daemon"
-        raise UpgradeNeeded("the node's version has no hosted nodes", hint=hint) from error

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import about, client_of, duration_ms, verb
 from daemon.client import segment
-from mesh.errors import FailedError, FreecloudError, Kind, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import FailedError, FreecloudError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -86,15 +86,9 @@ def _path(node: str) -> str:
 
 
 def _fetch(client: Client, name: str, along_with: Sequence[str] = ()) -> ReplacementPlan:
-    try:
-        plan: ReplacementPlan = client.call(
-            "GET", _path(name), query={"along_with": ",".join(along_with) or None}, timeout=PLAN_S
-        )
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and "/replacement" in error.what:  # not an unknown node's name
-            hint = "upgrade freecloud on that node and restart its daemon, or use `freecloud nodes remove`"
-            raise UpgradeNeeded("the node's version cannot replace nodes", hint=hint) from error
-        raise
+    plan: ReplacementPlan = client.call(
+        "GET", _path(name), query={"along_with": ",".join(along_with) or None}, timeout=PLAN_S
+    )
     return plan
 
 

@@ -10,7 +10,7 @@ from cli import output
 from cli.commands.node_traffic import set_allowance
 from cli.options import about, client_of, verb
 from daemon.client import segment
-from mesh.errors import DeadlineError, FreecloudError, Kind, NoQuorumError, UpgradeNeeded
+from mesh.errors import DeadlineError, NoQuorumError
 
 if TYPE_CHECKING:
     from daemon.documents.nodes import NodeRole
@@ -63,11 +63,6 @@ def _change_role(options: argparse.Namespace) -> NodeRole:
     except NoQuorumError as error:
         hint = "a change of role needs a quorum, so first start the voters that are off or asleep"
         raise NoQuorumError(error.what, why=error.why, hint=hint) from error
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and "/role" in error.what:  # not an unknown node's name
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version has no part-time nodes", hint=hint) from error
-        raise
     return role
 
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.options import client_of
 from daemon.client import segment
-from mesh.errors import FreecloudError, Kind, UpgradeNeeded
 from mesh.sizes import format_decimal_size
 
 if TYPE_CHECKING:
@@ -51,13 +50,7 @@ def allowance_note(name: str, provider: str) -> str:
 
 def set_allowance(options: argparse.Namespace) -> int:
     path = f"/v1/nodes/{segment(options.name)}/traffic-allowance"
-    try:
-        node: Node = client_of(options).post(path, {"allowance": options.traffic_allowance})
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and "/traffic-allowance" in error.what:  # not an unknown node's name
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version has no traffic allowances", hint=hint) from error
-        raise
+    node: Node = client_of(options).post(path, {"allowance": options.traffic_allowance})
     if options.json:
         output.result(node)
     elif traffic := node["traffic"]:

@@ -16,7 +16,7 @@ from cli.commands.node_traffic import traffic_fields
 from cli.options import Run, about, client_of, verb, verbose, verbs
 from cli.versions import are_mixed, upgrade_text, version_text
 from daemon.client import segment
-from mesh.errors import FreecloudError, Kind, UnavailableError, UpgradeNeeded, UsageError
+from mesh.errors import UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.ingress import Keepalived
@@ -114,10 +114,10 @@ def list_nodes(options: argparse.Namespace) -> int:
             _state(node),
             _role(node),
             node["zone"] or "-",
-            node.get("url") or node["addresses"]["mesh"] or "-",
+            node["url"] or node["addresses"]["mesh"] or "-",
             str(node["replicas"]),
             output.age(node["heard_s"]),
-            _link(node.get("link")),
+            _link(node["link"]),
         ]
         for node in answer["nodes"]
     ]
@@ -125,9 +125,9 @@ def list_nodes(options: argparse.Namespace) -> int:
     if options.verbose or are_mixed(answer["nodes"]):
         headings.append("version")
         for row, node in zip(rows, answer["nodes"], strict=True):
-            row.append(version_text(node["version"], node.get("feature_level")))
+            row.append(version_text(node["version"], node["feature_level"]))
     output.table(headings, rows)
-    if upgrade := answer.get("upgrade"):
+    if upgrade := answer["upgrade"]:
         states = {node["name"]: "asleep" if node["asleep"] else node["state"] for node in answer["nodes"]}
         output.note(f"upgrade: {upgrade_text(upgrade, states)}")
     return 0
@@ -138,15 +138,15 @@ def show_node(options: argparse.Namespace) -> int:
     if options.json:
         output.result(node)
         return 0
-    shown = {**node, "role": _role(node), "state": _state(node), "link": _link(node.get("link"))}
+    shown = {**node, "role": _role(node), "state": _state(node), "link": _link(node["link"])}
     hidden = ("asleep", "sleep", "traffic", "standalone", "part_time", *(() if options.verbose else INTERNAL))
     fields = dict(_readable(key, value) for key, value in shown.items() if key not in hidden)
     if bucket := node.get("standalone"):
         from cli.commands.standalone import bucket_fields
 
         fields |= bucket_fields(bucket)
-    fields |= _sleep_fields(sleep) if (sleep := node.get("sleep")) else {}
-    output.fields(fields | (traffic_fields(traffic) if (traffic := node.get("traffic")) else {}))
+    fields |= _sleep_fields(sleep) if (sleep := node["sleep"]) else {}
+    output.fields(fields | (traffic_fields(traffic) if (traffic := node["traffic"]) else {}))
     return 0
 
 
@@ -159,7 +159,7 @@ def _sleep_fields(sleep: NodeSleep) -> dict[str, str]:
     hours = f"about {sleep['awake_hours']:.1f} this month (UTC)"
     if sleep["free_hours"]:
         hours += f"; this mesh has used {sleep['shared_hours']:.1f} of the workspace's {sleep['free_hours']} free hours"
-    if (forecast := sleep.get("forecast_hours")) is not None:
+    if (forecast := sleep["forecast_hours"]) is not None:
         hours += f"; forecast for this node: {forecast:.0f}"
     return {"sleep": state, **({"woken because": sleep["reason"]} if sleep["reason"] else {}), "awake hours": hours}
 
@@ -184,17 +184,17 @@ def wake_node(options: argparse.Namespace) -> int:
 
 
 def _sleep_state(node: Node) -> str:
-    return sleep["state"] if (sleep := node.get("sleep")) else ""
+    return sleep["state"] if (sleep := node["sleep"]) else ""
 
 
 def _state(node: Node) -> str:
-    if node.get("asleep"):
+    if node["asleep"]:
         return _sleep_state(node) or "asleep"
     return node["state"] if node["direct"] else f"{node['state']}, indirect"
 
 
 def _role(node: Node) -> str:
-    if node.get("part_time"):
+    if node["part_time"]:
         return "part-time" if node["role"] == "observer" else f"{node['role']}, part-time"
     return "untrusted" if node["role"] == "guest" else node["role"]
 
@@ -212,7 +212,7 @@ def why_node(options: argparse.Namespace) -> int:
 
 
 def _connection_fields(answer: NodeStory) -> dict[str, str]:
-    link, unused = answer.get("link"), answer.get("unused", [])
+    link, unused = answer["link"], answer["unused"]
     fields = {"link": _link(link) if link else "none"} if link or unused else {}
     if link and link["address"]:
         fields["link"] += f", to {link['address']}"
@@ -237,13 +237,7 @@ def _round_trip(rtt_ms: float | None) -> str:
 
 
 def list_links(options: argparse.Namespace) -> int:
-    try:
-        answer: Links = client_of(options).get("/v1/links", node=options.name)
-    except FreecloudError as error:
-        if error.kind is Kind.MISSING and "/v1/links" in error.what:  # not an unknown node's name
-            hint = "upgrade freecloud on that node and restart its daemon"
-            raise UpgradeNeeded("the node's version cannot list links", hint=hint) from error
-        raise
+    answer: Links = client_of(options).get("/v1/links", node=options.name)
     if options.json:
         output.result(answer)
         return 0
@@ -252,7 +246,7 @@ def list_links(options: argparse.Namespace) -> int:
             link["node"],
             link["peer"],
             "relayed" if link["relayed"] else "direct",
-            _transport(link) if "transport" in link else "-",
+            _transport(link),
             _round_trip(link["rtt_ms"]),
         ]
         for link in answer["links"]
@@ -272,10 +266,10 @@ def drain_node(options: argparse.Namespace) -> int:
     if options.off and options.wait:
         raise UsageError("--wait and --off cannot be used together")
     answer: NodeDraining = client_of(options).post(path, {"on": not options.off})
-    for warning in answer.get("warnings", []):
+    for warning in answer["warnings"]:
         output.warn(warning)
     if options.wait:
-        return _wait_until_empty(options, answer.get("warnings", []))
+        return _wait_until_empty(options, answer["warnings"])
     return _done(options, answer, f"{answer['name']} is {'active again' if options.off else 'draining'}")
 
 
@@ -287,23 +281,23 @@ def _wait_until_empty(options: argparse.Namespace, warned: list[str]) -> int:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
             counts = {
                 "app replica": left["replicas"],
-                "volume": left.get("volumes", 0),
+                "volume": left["volumes"],
                 "file partition": left["partitions"],
-                "Raft group": left.get("groups", 0),
-                "SQL shard": left.get("shards", 0),
-                "PostgreSQL member": int(bool(left.get("postgres"))),
+                "Raft group": left["groups"],
+                "SQL shard": left["shards"],
+                "PostgreSQL member": int(bool(left["postgres"])),
             }
             what = ", ".join(output.count(number, noun) for noun, number in counts.items() if number) or "nothing"
-            if left.get("pieces"):
+            if left["pieces"]:
                 what = (
                     f"{output.count(left['pieces'], 'chunk')} with too few other copies (see `freecloud storage check`)"
                 )
-            for warning in left.get("warnings", []):
+            for warning in left["warnings"]:
                 if warning not in warned:
                     progress.end()
                     output.warn(warning)
-            warned = left.get("warnings", [])
-            step = f" ({left['postgres']})" if left.get("postgres") else ""
+            warned = left["warnings"]
+            step = f" ({left['postgres']})" if left["postgres"] else ""
             progress.show(f"draining {left['name']}: {what} left{step}")
     finally:
         progress.end()

@@ -14,10 +14,10 @@ import sys
 import threading
 from contextlib import suppress
 
-from cli.commands.exec_session import OLD_REFUSAL, receive_message
+from cli.commands.exec_session import receive_message
 from daemon.client import Client, segment
 from daemon.client_websocket import open_websocket
-from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded
+from mesh.errors import FreecloudError, ProtocolError, UnreachableError
 
 PIECE_BYTES = 64 * 1024
 
@@ -31,13 +31,7 @@ class ProxyConnection:
     """
 
     def __init__(self, client: Client, app: str, port: int | None, *, check: bool = False) -> None:
-        try:
-            self._websocket = open_websocket(client, f"/v1/apps/{segment(app)}/proxy")
-        except FreecloudError as error:
-            if error.stable_code != OLD_REFUSAL:
-                raise
-            why = "the node that serves the API runs an older version"
-            raise UpgradeNeeded(f"cannot connect to {app}", why=why, hint="upgrade that node") from error
+        self._websocket = open_websocket(client, f"/v1/apps/{segment(app)}/proxy")
         self._inbound: queue.SimpleQueue[bytes | FreecloudError | None] = queue.SimpleQueue()  # b"": eof; None: stop
         self._acknowledged = threading.Condition()
         self._inbound_bytes = self._inbound_acknowledged = self._outbound_bytes = 0

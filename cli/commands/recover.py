@@ -56,9 +56,7 @@ def run(options: argparse.Namespace) -> int:
         raise RefusedError("this node has no cluster state yet", hint="run the command on another surviving node")
     if (options.yes or _ask(mesh_id)) != mesh_id:
         raise RefusedError("nothing was changed", why="the confirmation does not match the mesh ID")
-    wanted: dict[str, object] = {"mesh_id": mesh_id, "epoch": plan["next_epoch"]}
-    if "groups" in plan:  # a daemon that was not restarted since an upgrade knows none
-        wanted["groups"] = plan["groups"]
+    wanted = {"mesh_id": mesh_id, "epoch": plan["next_epoch"], "groups": plan["groups"]}
     result: Recovered
     try:
         result = client.post("/v1/recover", wanted, timeout=RECOVER_TIMEOUT_S)
@@ -89,7 +87,7 @@ def _offer_replacement(options: argparse.Namespace, client: Client, plan: Recove
     try:
         nodes: list[Node] = client.get("/v1/nodes")["nodes"]
         absent = [node for node in nodes if node["id"] not in survivors and node["state"] not in HERE]
-        lost = [node for node in absent if node["role"] != "guest" and not node.get("part_time")]
+        lost = [node for node in absent if node["role"] != "guest" and not node["part_time"]]
         if options.yes and not options.replace:  # a script must not wait for a plan, which checks all files
             for node in lost:
                 name_the_command(node["name"])

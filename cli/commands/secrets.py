@@ -123,7 +123,7 @@ def list_secrets(options: argparse.Namespace) -> int:
     app = _app_of(options)
     answer: Secrets = client_of(options).get("/v1/secrets")
     shared = [secret for secret in answer["secrets"] if not app or app in secret["apps"]]
-    own = [secret for secret in answer.get("app_secrets", []) if not app or secret["app"] == app]
+    own = [secret for secret in answer["app_secrets"] if not app or secret["app"] == app]
     removals = [secret for secret in answer.pop("pending_removals", []) if not app or secret["app"] == app]
     if options.json:
         pending = {"pending_removals": removals} if removals else {}
@@ -131,7 +131,7 @@ def list_secrets(options: argparse.Namespace) -> int:
         return 0
     rows = [[secret["name"], secret["updated_at"], ", ".join(secret["apps"]) or "-"] for secret in shared]
     for each in own:
-        note = " (pending until a deploy succeeds)" if each.get("pending") else ""
+        note = " (pending until a deploy succeeds)" if each["pending"] else ""
         rows.append([each["name"], each["updated_at"], f"{each['app']} only{note}"])
     rows += [[each["name"], "-", f"{each['app']} only (removed when a deploy succeeds)"] for each in removals]
     output.table(["name", "updated", "apps"], rows, empty=f"no secrets for {app}" if app else "no secrets")

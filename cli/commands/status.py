@@ -9,6 +9,8 @@ from cli import output
 from cli.commands.app_uses import describe_networks
 from cli.options import client_of, common, verbose
 from cli.versions import mismatch_warning, version_fields
+from daemon.client import too_old
+from daemon.version import MINIMUM_LEVEL
 
 if TYPE_CHECKING:
     from daemon.documents.status import Front, NodeCounts, Outage, PartTimeCopy, Quorum, SeenNode, Status, Tolerance
@@ -22,9 +24,14 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    status: Status = client_of(options, tell_age=False).get("/v1/status")
+    status: Status = client_of(options, tell_age=False, checks_level=False).get("/v1/status")
     if options.json:
         output.result(status)
+        return 0
+    if status["node"].get("feature_level", 0) < MINIMUM_LEVEL:  # its other fields may differ from today's
+        output.fields({"node": status["node"]["name"], "version": status["node"]["version"]})
+        error = too_old(status["node"]["version"])
+        output.warn(f"{error.what}: {error.why}; {error.hint}")
         return 0
     node, mesh, quorum, apps = status["node"], status["mesh"], status["quorum"], status["apps"]
     if not node["trusted"]:
@@ -48,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
             "mesh": mesh["id"][:8] if mesh["id"] is not None else "not known yet",
             "quorum": _quorum(quorum),
             **({} if node.get("timing", "default") == "default" else {"timing": node["timing"]}),
-            "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
+            "nodes": _counts(status["nodes"], sum(each["asleep"] for each in status["sees"])),
             "peers": _sees(status["sees"]),
             **({"can lose": _tolerance(status["tolerance"])} if "tolerance" in status else {}),
             **_can_stop(status),
@@ -114,7 +121,7 @@ def _tolerance(tolerance: Tolerance) -> str:
 
 
 def _can_stop(status: Status) -> dict[str, str]:
-    if "tolerance" not in status or "can_stop" not in status["tolerance"]:
+    if "tolerance" not in status:
         return {}
     is_safe = status["tolerance"]["can_stop"]
     return {"can stop": "yes" if is_safe else "not now; see `freecloud health --can-stop`"}
@@ -158,11 +165,11 @@ def _sees(others: list[SeenNode]) -> str:
     """Whom this node hears, and of whom it hears nothing and since when."""
     texts = []
     for other in others:
-        if other.get("asleep"):
+        if other["asleep"]:
             texts.append(f"{other['name']} (asleep)")
         elif other["state"] not in ("alive", "draining"):
             since = "never seen" if other["heard_s"] is None else f"last seen {output.age(other['heard_s'])} ago"
-            texts.append(f"{other['name']} ({'part-time' if other.get('part_time') else other['state']}, {since})")
+            texts.append(f"{other['name']} ({'part-time' if other['part_time'] else other['state']}, {since})")
         elif not other["direct"]:
             texts.append(f"{other['name']} (only through other nodes)")
     seen = [other["name"] for other in others if other["state"] in ("alive", "draining") and other["direct"]]

@@ -8,8 +8,6 @@ from functools import partial
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
-from mesh.errors import MissingError, UpgradeNeeded
-
 if TYPE_CHECKING:
     from daemon.client import Client
     from daemon.documents.metrics import AppUsage, Load, Metrics, NodeUsage, ReplicaUsage, Top
@@ -35,13 +33,7 @@ Figures = Mapping[str, float]
 def fetch_top(client: Client) -> Top:
     """Return the current figures, with all rows sorted by name."""
     calls = [partial(client.get, "/v1/metrics", name=names, by=by, current=1) for by, names in QUERIES.items()]
-    try:
-        nodes, apps, *metrics = _in_parallel(
-            [partial(client.get, "/v1/nodes"), partial(client.get, "/v1/apps"), *calls]
-        )
-    except MissingError as error:
-        why = "it runs an older version"
-        raise UpgradeNeeded("this node does not serve metrics", why=why, hint="upgrade and restart it") from error
+    nodes, apps, *metrics = _in_parallel([partial(client.get, "/v1/nodes"), partial(client.get, "/v1/apps"), *calls])
     by_node, by_app = _grouped(metrics[0], "node"), _grouped(metrics[1], "app")
     by_replica, runs = _grouped(metrics[2], "app", "replica"), _grouped(metrics[3], "app", "replica", "node")
     replicas: dict[str, list[ReplicaUsage]] = {}

@@ -13,7 +13,7 @@ from cli.options import home_of, node_of
 from daemon.apps.compose.project import BIND_KINDS, Mount
 from daemon.apps.source.compose_folder import LocalProject
 from daemon.client import Client
-from mesh.errors import MissingError, UsageError
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.shares import HostShare, HostShares
@@ -77,8 +77,5 @@ def _own_shares(options: argparse.Namespace, client: Client) -> list[HostShare] 
     """Return the shares of this machine, or None if it is not the node. SSH can forward another machine's socket."""
     if node_of(options) or not os.path.lexists(home_of(options) / "identity"):
         return None
-    try:
-        answer: HostShares = client.get("/v1/folders")
-    except MissingError:  # an older node
-        return None
+    answer: HostShares = client.get("/v1/folders")
     return [each for each in answer["shares"] if each["node"] == answer["node"]]

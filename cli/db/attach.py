@@ -102,9 +102,9 @@ def _change_direct(options: argparse.Namespace) -> int:
 
 def _note_direct(answer: DirectAccess | InstanceAttached) -> None:
     instance = answer["instance"]
-    if restarted := answer.get("restarted"):  # an older node sends neither field
+    if restarted := answer["restarted"]:
         output.note(f"restarting {', '.join(restarted)} with the new DATABASE_URL")
-    elif instance.get("allow_direct"):
+    elif instance["allow_direct"]:
         line = f"database: {{engine: {instance['name']}, direct: true}}"
         output.note(f"to use it, write `{line}` and `untrusted: hosted` in app.yaml")
 
@@ -174,7 +174,7 @@ def list_instances(options: argparse.Namespace) -> int:
         host = f"[{each['host']}]" if ":" in each["host"] else each["host"]
         size = "-" if each["size_bytes"] is None else format_size(each["size_bytes"])
         server = f"{host}:{each['port']}/{each['database']}"
-        role = each["role"] + ", direct" * each.get("allow_direct", False)
+        role = each["role"] + ", direct" * each["allow_direct"]
         rows.append([each["name"], role, each["state"], server, size, ", ".join(each["apps"]) or "-"])
     output.table(["name", "role", "state", "server", "size", "apps"], rows, empty="no attached instances")
     return 0

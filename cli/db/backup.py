@@ -76,7 +76,7 @@ def _managing_node(options: argparse.Namespace) -> Client | None:
 def _local_client(options: argparse.Namespace) -> Client:
     from daemon.client import Client
 
-    return Client(home_of(options) / "run" / "daemon.sock")
+    return Client(home_of(options) / "run" / "daemon.sock", checks_level=True)
 
 
 def _warn_of_managed_apps(options: argparse.Namespace) -> None:

@@ -69,7 +69,7 @@ def show(options: argparse.Namespace) -> int:
         output.note("no sharded tables; create one with `CREATE TABLE ... WITH (shard_key = COLUMN)`")
         return 0
     _print_holders(answer["holders"])
-    if extras := answer.get("extra_copies"):  # an older node does not send them
+    if extras := answer["extra_copies"]:
         output.line("")
         rows = [[one["name"], one["state"], str(one["shards"]), str(one["behind"])] for one in extras]
         output.table(["extra copies on", "state", "current", "behind"], rows)
@@ -181,7 +181,7 @@ def forget(options: argparse.Namespace) -> int:
         _confirm_loss(options)
     body = {"lost": True} if options.lost else {"shards": options.shards}
     answer: ShardsForgotten = client_of(options).post(f"{PATH}/forget", body, timeout=REQUEST_S)
-    if adopted := answer.get("adopted"):
+    if adopted := answer["adopted"]:
         output.warn(f"continuing {output.count(len(adopted), 'shard')} from an extra copy, which may lack changes")
     if options.json:
         output.result(answer)
@@ -204,7 +204,7 @@ def _confirm_loss(options: argparse.Namespace) -> None:
     before: Shards = client.call("GET", PATH, timeout=REQUEST_S)
     absent = ", ".join(one["name"] for one in before["holders"] if one["state"] in ("unreachable", "removed"))
     output.note(f"Unavailable shards: {len(_unavailable(before))}. Unreachable holders: {absent or 'none'}.")
-    if away := ", ".join(one["name"] for one in before.get("extra_copies", ()) if one["state"] == "away"):
+    if away := ", ".join(one["name"] for one in before["extra_copies"] if one["state"] == "away"):
         output.note(f"To continue from the extra copies on {away} instead, start that node first.")
     output.note(f"This {loss}.")
     if not prompts.confirm("Delete the rows?", default=False):

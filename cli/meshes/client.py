@@ -14,7 +14,7 @@ from cli.meshes import store
 from cli.meshes.addresses import with_nodes
 from cli.meshes.connections import Trust
 from cli.meshes.store import Endpoint, Mesh
-from daemon.client import RETRY_PAUSE_S, UNPERFORMED, Client
+from daemon.client import READS, RETRY_PAUSE_S, UNPERFORMED, Client, is_change
 from mesh.errors import FreecloudError, OutcomeUnknown, RefusedError, UnreachableError
 
 if TYPE_CHECKING:
@@ -24,12 +24,6 @@ RETRY_S = 15.0
 """A request is repeated for this long while nodes refuse it as unavailable, as they do during an election."""
 
 LEARN_EVERY_S = 600.0
-READS = ("GET", "HEAD")
-
-
-def is_change(method: str, headers: dict[str, str]) -> bool:
-    """Check whether a request may change something. A terminal begins with a GET."""
-    return method not in READS or "Upgrade" in headers
 
 
 class MeshClient(Client):
@@ -53,8 +47,10 @@ class MeshClient(Client):
         learns: bool = True,
         on_stale: Callable[[float], None] = lambda seconds: None,
         on_change: Callable[[], None] = lambda: None,
+        checks_level: bool = False,
     ) -> None:
-        super().__init__(Path(), node=mesh.url, token=None if signs_in else token, on_stale=on_stale)
+        sent = None if signs_in else token
+        super().__init__(Path(), node=mesh.url, token=sent, on_stale=on_stale, checks_level=checks_level)
         self._mesh, self._trust, self._on_change = mesh, Trust(token, certificate, signs_in=signs_in), on_change
         self._is_due = learns and not 0 <= time.time() - mesh.learned_at < LEARN_EVERY_S
 
@@ -71,7 +67,7 @@ class MeshClient(Client):
         mesh.learned_at = time.time()
         self._remember()
 
-    def _request(
+    def _exchange(
         self, method: str, path: str, payload: Any, headers: dict[str, str], timeout: float | None
     ) -> tuple[_Closing, http.client.HTTPResponse]:
         if self._is_due:
@@ -85,7 +81,7 @@ class MeshClient(Client):
             for endpoint in list(self._mesh.endpoints):
                 attempt = _Attempt(self._trust, endpoint, self._token, self._note_stale, is_read=is_read)
                 try:
-                    opened = attempt._request(method, path, payload, headers, timeout)
+                    opened = attempt._exchange(method, path, payload, headers, timeout)
                 except FreecloudError as error:
                     if not attempt.may_move_on(error, is_repeatable=payload is None or isinstance(payload, bytes)):
                         if isinstance(error, OutcomeUnknown):

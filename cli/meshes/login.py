@@ -17,7 +17,8 @@ from cli.meshes.connections import connect_unchecked, connect_verified
 from cli.meshes.store import Endpoint, Mesh
 from cli.options import overriding
 from cli.providers import prompts
-from mesh.errors import FreecloudError, ProtocolError, RefusedError, UnreachableError, UpgradeNeeded, UsageError
+from daemon.client import too_old
+from mesh.errors import FreecloudError, ProtocolError, RefusedError, UnreachableError, UsageError
 from mesh.names import node_id_of
 
 if TYPE_CHECKING:
@@ -123,8 +124,8 @@ def _sign_in(client: MeshClient, fields: dict[str, str]) -> SignedIn:
     except FreecloudError as error:
         if error.stable_code == "auth.code-needed" and "code" not in fields:
             return _sign_in(client, fields | {"code": _ask("Code from the authenticator app:", "--code")})
-        if error.stable_code == "token":  # an older node wants one for every route
-            raise UpgradeNeeded("the node's version has no accounts", hint="upgrade it, or use --node") from error
+        if error.stable_code == "token":  # before 0.3.0, every route needs one
+            raise too_old() from error
         raise
     return answer
 

@@ -10,19 +10,20 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.credentials import token_from_environment
 from cli.meshes import store
-from cli.meshes.client import MeshClient, is_change
-from daemon.client import Client
+from cli.meshes.client import MeshClient
+from daemon.client import Client, is_change
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.client import _Closing
 
 
-def selected_client(name: str, on_stale: Callable[[float], None]) -> Client:
+def selected_client(name: str, on_stale: Callable[[float], None], *, checks_level: bool) -> Client:
     """Return a client that names the mesh before the command's first question or change."""
     mesh = store.load(name)
     output.set_announcement(f"acting on mesh {mesh.name} ({mesh.url})")
-    return MeshClient(mesh, token_from_environment() or mesh.token, on_stale=on_stale, on_change=output.announce)
+    token = token_from_environment() or mesh.token
+    return MeshClient(mesh, token, on_stale=on_stale, on_change=output.announce, checks_level=checks_level)
 
 
 class Overridden(Client):
@@ -36,8 +37,10 @@ class Overridden(Client):
         node: str | None,
         token: str | None,
         on_stale: Callable[[float], None],
+        *,
+        checks_level: bool,
     ) -> None:
-        super().__init__(socket_path, node=node, token=token, on_stale=on_stale)
+        super().__init__(socket_path, node=node, token=token, on_stale=on_stale, checks_level=checks_level)
         self._conflict = f"{cause} takes precedence over --mesh {name}"
         output.warn(self._conflict)
 

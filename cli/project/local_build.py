@@ -100,10 +100,8 @@ def mesh_architectures(client: Client, manifest: Mapping[str, Any]) -> list[str]
     if platform := string(manifest.get("platform")):
         return ["amd64" if "amd64" in platform or "x86_64" in platform else "arm64"]  # a valid manifest has no other
     nodes: list[Node] = client.get("/v1/nodes")["nodes"]
-    able = [
-        node for node in nodes if node["trusted"] and node["state"] != "removed" and not node.get("why_no_containers")
-    ]
-    if found := sorted({architecture for node in able if (architecture := node.get("architecture"))}):
+    able = [node for node in nodes if node["trusted"] and node["state"] != "removed" and not node["why_no_containers"]]
+    if found := sorted({architecture for node in able if (architecture := node["architecture"])}):
         return found
     raise UnavailableError("no node can run containers", hint="run `freecloud doctor` on a trusted node")
 

@@ -67,6 +67,6 @@ def offer_keeper(options: argparse.Namespace, client: Client, connector: Connect
 
 
 def _is_public(node: Node) -> bool:
-    url, address = node.get("url"), node["addresses"]["mesh"]
+    url, address = node["url"], node["addresses"]["mesh"]
     addresses = ["ws" + url.removeprefix("http")] if url else []
     return any(not is_private(each) for each in (*addresses, address) if each)

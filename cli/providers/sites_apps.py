@@ -19,10 +19,7 @@ if TYPE_CHECKING:
 
 
 def sites_of(client: Client, app: str) -> list[Site]:
-    try:
-        sites: list[Site] = client.get("/v1/sites")["sites"]
-    except MissingError:
-        return []  # an older node knows no sites
+    sites: list[Site] = client.get("/v1/sites")["sites"]
     return [site for site in sites if site["app"] == app]
 
 

@@ -112,7 +112,7 @@ def _reachable_at(nodes: Sequence[Node]) -> tuple[list[tuple[str, int]], bool]:
     trusted = sorted((node for node in nodes if node["trusted"]), key=lambda node: not node["self"])
     addresses = [address for node in trusted if (address := node["addresses"]["mesh"]) and not is_url(address)]
     peers = [split_address(address) for address in addresses if not is_loopback(address)]
-    return peers[:3], any(node.get("url") for node in nodes)
+    return peers[:3], any(node["url"] for node in nodes)
 
 
 def _install(remote: Connection, platform: Platform, installed: str) -> None:
@@ -186,7 +186,7 @@ def _wait_until_alive(client: Client, node_id: str, limit_s: float, *, is_waitin
             if (state := node["state"]) == "removed":
                 hint = "stop it and delete its state directory, or choose another --remote-home"
                 raise RefusedError(f"{node['name']} was removed from this mesh", hint=hint, code="fenced")
-            is_current = node["version"] == VERSION and node.get("feature_level", FEATURE_LEVEL) == FEATURE_LEVEL
+            is_current = node["version"] == VERSION and node["feature_level"] == FEATURE_LEVEL
             if not is_waiting or (state in ("alive", "draining") and is_current):
                 return node
         time.sleep(POLL_S)

@@ -64,7 +64,7 @@ def expiry_of(client: Client, name: str) -> list[Expiry]:
 
 
 def note_unavailable(answer: Buckets | FilesStatus | Rekeying) -> None:
-    if answer.get("unavailable_groups"):
+    if answer["unavailable_groups"]:
         output.warn("some buckets are not included because this node cannot read their metadata; try another node")
 
 

@@ -32,7 +32,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _version_of(lost: LostObject) -> str:
-    return "(incomplete upload)" if lost.get("is_upload") else lost["version"] or "-"
+    return "(incomplete upload)" if lost["is_upload"] else lost["version"] or "-"
 
 
 def _tell(found: FilesChecked) -> None:

@@ -218,7 +218,7 @@ def list_buckets(options: argparse.Namespace) -> int:
             ", ".join(each["prefix"] or "all" for each in bucket["expiry"]) or "-",
             public.access_text(bucket),
             bucket["created_at"],
-            bucket.get("id", "-"),
+            bucket["id"],
         ]
         for bucket in answer["buckets"]
     ]
@@ -228,11 +228,11 @@ def list_buckets(options: argparse.Namespace) -> int:
         empty=NO_BUCKETS,
     )
     for bucket in answer["buckets"]:
-        if count := bucket.get("incomplete_uploads"):
+        if count := bucket["incomplete_uploads"]:
             name, taken = bucket["name"], format_size(bucket["incomplete_upload_bytes"])
             what = f"{name} includes {taken} in {output.count(count, 'incomplete upload')}"
             output.note(f"{what}; see `freecloud storage uploads --bucket {name}`")
-    if stale := [each["name"] for each in answer["buckets"] if each.get("group") in answer.get("stale_groups", [])]:
+    if stale := [each["name"] for each in answer["buckets"] if each["group"] in answer["stale_groups"]]:
         output.warn(f"no quorum; the figures for these buckets may be out of date: {', '.join(stale)}")
     buckets.note_unavailable(answer)
     return 0
@@ -244,9 +244,9 @@ def show_status(options: argparse.Namespace) -> int:
         output.result(status)
         return 0
     output.fields(_status_fields(status, is_verbose=options.verbose))
-    if lost := status.get("lost"):
+    if lost := status["lost"]:
         output.warn(f"the last check found {output.count(lost, 'unreadable object')}; run `freecloud storage check`")
-    if any(not (group["leader"] or group["asleep"]) for group in status.get("groups", [])):
+    if any(not (group["leader"] or group["asleep"]) for group in status["groups"]):
         output.warn("some buckets have no leader and cannot accept writes; use --verbose for details")
     buckets.note_unavailable(status)
     return 0
@@ -260,14 +260,14 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         for each in holders
         if each["awaited"]
     ]
-    missing = [f"{each['missing']} on {each['node']}" for each in holders if each.get("missing")]
+    missing = [f"{each['missing']} on {each['node']}" for each in holders if each["missing"]]
     missing += [
         f"all on {each['node']}, which is not responding" + f" ({each['partitions']} partitions)" * is_verbose
         for each in holders
-        if each["partitions"] and not each.get("answers", True)
+        if each["partitions"] and not each["answers"]
     ]
-    left_s = status.get("done_in_s")  # an older daemon does not send this field
-    part_time = status.get("part_time", [])
+    left_s = status["done_in_s"]
+    part_time = status["part_time"]
     kind = "always-on" if part_time else "trusted"
     short = f" once there are {status['copies']} {kind} nodes" if len(holders) < status["copies"] else ""
     old, damaged = status["under_old_keys"], status["damaged"]
@@ -286,7 +286,7 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
     if part_time:
         fields["part-time nodes"] = "; ".join(map(_part_time_text, part_time))
     if is_verbose:
-        fields["index"] = _groups_text(status.get("groups", []))
+        fields["index"] = _groups_text(status["groups"])
     return fields
 
 
@@ -301,7 +301,7 @@ def _part_time_text(copies: PartTimeCopies) -> str:
 
 
 def _pending_text(status: FilesStatus) -> str:
-    pending = status.get("pending_bytes")
+    pending = status["pending_bytes"]
     if not pending:
         return "unknown" if pending is None else "0"
     if status["is_short_of_space"]:

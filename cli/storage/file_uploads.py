@@ -52,16 +52,14 @@ def scan(top: Path, excludes: Excludes, summary: Summary) -> Tree:
     return tree
 
 
-def sources_in(
-    store: ObjectStore, top: Path, tree: Tree, prefix: str, objects: Mapping[str, StoredObject]
-) -> Iterator[Source]:
+def sources_in(top: Path, tree: Tree, prefix: str, objects: Mapping[str, StoredObject]) -> Iterator[Source]:
     """Yield the folders that need a marker, and then the files."""
     empty = tree.empty_folders()
     for path, status in tree.folders.items():
         key = prefix + "".join(f"{part}/" for part in path.relative_to(top).parts)
         attributes, stored = Attributes.of_file(status), objects.get(key)
         is_marked = stored is not None and is_folder(stored) and Attributes.of_object(stored).mode is not None
-        if key and (path in empty or is_marked or (store.has_metadata and not is_ordinary_folder(attributes))):
+        if key and (path in empty or is_marked or not is_ordinary_folder(attributes)):
             yield Source(path, key, 0, attributes)
     for path, status in tree.files.items():
         yield Source(path, prefix + path.relative_to(top).as_posix(), status.st_size, Attributes.of_file(status))
@@ -99,8 +97,3 @@ def held_back(sources: Sequence[Source], stored_keys: Container[str]) -> tuple[s
     for folder in private:
         output.warn(f"left out the files in {folder.path}, because its mode could not be stored")
     return tuple(folder.key for folder in private)
-
-
-def warn_if_modes_are_lost(store: ObjectStore, sources: Sequence[Source], summary: Summary) -> None:
-    if sources and not (store.has_metadata if summary.errors else store.stores_metadata(sources[0].key)):
-        output.warn("modes and times are not stored, because a node is too old; upgrade it, then upload again")

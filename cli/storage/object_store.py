@@ -27,14 +27,11 @@ FOLDER_TYPE = "application/x-directory"
 
 
 class ObjectStore:
-    """The CLI's client for the objects of one bucket. It tolerates daemons too old to store file modes and times."""
+    """The CLI's client for the objects of one bucket."""
 
     def __init__(self, client: Client, bucket: str) -> None:
         self.client = client
         self.bucket = bucket
-        self.has_metadata = True
-        """False once a listing has shown that the daemon stores no modes and times."""
-        self._has_listed_objects = False
 
     def listing(self, prefix: str) -> dict[str, StoredObject]:
         """Return the objects whose keys begin with a prefix, by key."""
@@ -53,26 +50,8 @@ class ObjectStore:
     def has_any(self, prefix: str) -> bool:
         return bool(self._page(prefix=prefix, limit=1)["objects"])
 
-    def stores_metadata(self, uploaded_key: str) -> bool:
-        """Return whether modes and times are stored. Only a listed object shows it, so list this one if need be."""
-        if self.has_metadata and not self._has_listed_objects:
-            self.find(uploaded_key)
-        return self.has_metadata
-
     def _page(self, **query: object) -> ObjectPage:
-        path = f"/v1/buckets/{segment(self.bucket)}"
-        page: ObjectPage
-        if self.has_metadata:
-            try:
-                page = self.client.get(path, metadata="true", **query)
-            except UsageError:  # an older daemon refuses the parameter; any other mistake is raised again below
-                page = self.client.get(path, **query)
-                self.has_metadata = False
-            self._has_listed_objects |= bool(page["objects"])
-            if any("metadata" not in each for each in page["objects"]):
-                self.has_metadata = False
-            return page
-        page = self.client.get(path, **query)
+        page: ObjectPage = self.client.get(f"/v1/buckets/{segment(self.bucket)}", metadata="true", **query)
         return page
 
     def put_file(self, path: Path, key: str, previous: Attributes, reached: Reached) -> StoredObject:
@@ -110,7 +89,7 @@ class ObjectStore:
         try:
             changed: StoredObject = self.client.call("PATCH", path_of(self.bucket, stored["key"]), headers=headers)
         except FreecloudError as error:
-            if error.stable_code in ("precondition", "object.missing", "feature.behind"):
+            if error.stable_code in ("precondition", "object.missing"):
                 return None
             raise
         return changed

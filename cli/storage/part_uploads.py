@@ -30,9 +30,9 @@ BUFFER_BYTES_MAX = 64 * 1024 * 1024
 
 PROGRESS_S = 600.0
 
-SEND_WHOLE = ("method", "feature.behind", "limit.quota", "limit.uploads", "upload.changed", "upload.invalid-part")
-"""Errors after which a single request may succeed: a node is too old, the bucket has no room for parts beside the
-object that they replace, or another client is uploading to the same key."""
+SEND_WHOLE = ("limit.quota", "limit.uploads", "upload.changed", "upload.invalid-part")
+"""Errors after which a single request may succeed: the bucket has no room for parts beside the object that they
+replace, or another client is uploading to the same key."""
 
 BUSY = ("limit.auth-failures", "limit.connections", "limit.proposals", "limit.streams")
 """Limits that pass by themselves. After any other, the parts are deleted to free their space."""

@@ -51,7 +51,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def access_text(bucket: Bucket | PublicBucket) -> str:
-    return "website" if bucket.get("website") else "public" if bucket.get("public") else "private"
+    return "website" if bucket["website"] else "public" if bucket["public"] else "private"
 
 
 def cache_text(cache_s: int) -> str:

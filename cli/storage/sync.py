@@ -106,7 +106,6 @@ def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
         if not _may_remove(sync, some):
             break
         _take(sync, options, some, send)
-    file_uploads.warn_if_modes_are_lost(sync.store, sources, sync.summary)
     return steps
 
 

@@ -71,9 +71,7 @@ class DownPlan:
 def plan_up(sync: Sync) -> list[Step]:
     """Find the steps that make the bucket like the local folder."""
     tree = file_uploads.scan(sync.folder, sync.excludes, sync.summary)
-    sources = sorted(
-        file_uploads.sources_in(sync.store, sync.folder, tree, sync.prefix, sync.objects), key=lambda s: s.path
-    )
+    sources = sorted(file_uploads.sources_in(sync.folder, tree, sync.prefix, sync.objects), key=lambda s: s.path)
     steps = []
     for source in sources:
         stored = sync.objects.get(source.key)

@@ -39,7 +39,7 @@ def upload(options: argparse.Namespace) -> int:
         prefix = f"{name}/" if name else ""
         tree = file_uploads.scan(folder, Excludes(options.exclude, (str(folder), name)), summary)
         objects |= store.listing(prefix)
-        sources += file_uploads.sources_in(store, folder, tree, prefix, objects)
+        sources += file_uploads.sources_in(folder, tree, prefix, objects)
     sources = _without_repeats(sources)
     named, stored_keys = {source.key for source in files}, set[str]()
     # An object that will expire is uploaded again, so that it gets its whole lifetime.
@@ -67,7 +67,6 @@ def upload(options: argparse.Namespace) -> int:
     put_all([source for source in sources if source.is_folder])
     unmarked = file_uploads.held_back(sources, stored_keys)
     put_all([source for source in sources if not source.is_folder and not source.key.startswith(unmarked)])
-    file_uploads.warn_if_modes_are_lost(store, sources, summary)
     return summary.finish("uploaded", is_json=options.json)
 
 

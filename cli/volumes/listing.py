@@ -49,7 +49,7 @@ def print_volumes(volumes: Sequence[Volume]) -> None:
         for volume in volumes
     ]
     headings = ["volume", "node", "used", "snapshot", "saved", "state"]
-    if any(volume.get("mounted_by") for volume in volumes):  # an older node does not send it
+    if any(volume["mounted_by"] for volume in volumes):
         headings.insert(-1, "mounted by")
         for row, volume in zip(rows, volumes, strict=True):
             row.insert(-1, ", ".join(volume["mounted_by"]) or "-")

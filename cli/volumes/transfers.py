@@ -192,8 +192,7 @@ def check_room(client: Client, sources: Iterable[tuple[str, Path]]) -> None:
     for app, path in sources:
         sizes[app] += packing.content_bytes(packing.folder_entries(path) if path.is_dir() else [(path.resolve(), "")])
     if sizes.total():
-        with suppress(MissingError):  # an older node lacks the route
-            client.post("/v1/imports/check", {"sizes": sizes})
+        client.post("/v1/imports/check", {"sizes": sizes})
 
 
 def _may_create(options: argparse.Namespace, name: str) -> bool:

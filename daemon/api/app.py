@@ -39,7 +39,7 @@ from daemon.audit.service import AuditLog
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
 from daemon.deploys.views.apps import REACHED_AT
-from daemon.version import VERSION
+from daemon.version import FEATURE_LEVEL, VERSION
 from daemon.web import health
 from daemon.web.answers import LINES, Content, Lines, document
 from daemon.web.auth import BEARER, VISITOR, Principal, principal_of_socket
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from daemon.dashboard.live import LiveSockets
 
 AGE_HEADER = "Freecloud-No-Quorum-For"
+LEVEL_HEADER = "Freecloud-Feature-Level"
 HSTS = [(b"strict-transport-security", b"max-age=15552000")]
 STARTING_S = 1.0
 """So long it is no news that a node has not found the leader. Who reads files waits longer than that for one."""
@@ -142,6 +143,8 @@ class Api:
                 response, age_s = _refusal(error), scope.get(AGE)
             if age_s:
                 self._tell_age(response, age_s)
+            if OPERATION in scope:  # only an authenticated caller learns the version
+                response.headers[LEVEL_HEADER] = str(FEATURE_LEVEL)
             await response(scope, receive, send)
 
     def _note_failure(self, scope: Scope, error: FreecloudError) -> None:

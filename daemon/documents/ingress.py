@@ -43,7 +43,7 @@ class ReplicaScore(TypedDict):
     score: float  # (in_flight + 1) x latency_ms / 20 x distance_factor x zone_factor x pressure_factor; at least 1
     in_flight: int  # Requests in progress from this node
     latency_ms: float  # Recent time to the start of a response; at least 20
-    distance_factor: NotRequired[float]  # 1 on this node; elsewhere 1.5 to 3, from the round trip
+    distance_factor: float  # 1 on this node; elsewhere 1.5 to 3, from the round trip
     zone_factor: float  # 1.5 if this node has a zone and the replica is outside it; otherwise 1
     pressure_factor: float  # 1 to 3, from the CPU or the memory use; a million if its node's disk is full
     cpu_percent: int | None  # Use of `resources.cpu`, rounded down to a coarse step; null if low or not reported
@@ -124,7 +124,7 @@ class Ingress(TypedDict):
     ends: dict[RequestEnd, int]  # Number of requests by outcome
     targets: list[Target]  # Replicas that this node forwards to
     failed: list[FailedRequest]  # Most recent failed requests, oldest first
-    redirect_loops: NotRequired[list[RedirectLoop]]  # Those of the last 15 minutes; absent on an older node
+    redirect_loops: list[RedirectLoop]  # Those of the last 15 minutes
 
 
 class Exposure(TypedDict):

@@ -76,7 +76,7 @@ class Node(TypedDict):
     provider: str  # Who hosts the machine; may be empty
     labels: dict[str, str]  # Labels for constraints in app.yaml
     trusted: bool  # Whether it may read the cluster state
-    part_time: NotRequired[bool]  # Whether it may be off at any time; absent on an older node
+    part_time: bool  # Whether it may be off at any time
     hosted: bool  # Whether it is a container that was added with `nodes add`
     asleep: bool  # Whether it is asleep or waking; its state is then away
     sleep: NodeSleep | None  # Null unless its provider stops idle containers
@@ -84,13 +84,13 @@ class Node(TypedDict):
     traffic: NodeTraffic | None  # Its traffic this month; null unless it is hosted
     url: str | None  # Public URL of a hosted node or another gateway
     addresses: KnownAddresses  # Its addresses
-    api_url: str | None  # Where browsers reach its API and dashboard; null while any node runs an older version
+    api_url: str | None  # Where browsers reach its API and dashboard; null if unknown
     link: NodeLink | None  # The responding node's connection to it; null if none is open
     version: str | None  # Version of freecloud that it runs
     feature_level: int | None  # Highest feature level that it supports; null until it has connected
     sandbox: str | None  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
-    architecture: NotRequired[str | None]  # As images name it, such as amd64; null unless it has reported one
-    why_no_containers: NotRequired[str | None]  # Why it cannot run containers; empty if it can, null if unknown
+    architecture: str | None  # As images name it, such as amd64; null unless it has reported one
+    why_no_containers: str | None  # Why it cannot run containers; empty if it can, null if unknown
     takes_apps: bool | None  # Whether it accepts apps
     cpus: float | None  # Number of CPUs of its machine
     memory_bytes: int | None  # Memory of its machine
@@ -211,7 +211,7 @@ class NodeDraining(TypedDict):
 
     name: str  # Node name
     draining: bool  # False if the node is in service
-    warnings: NotRequired[list[str]]  # What the mesh loses without the node; absent on an older node
+    warnings: list[str]  # What the mesh loses without the node
 
 
 class NodeRole(TypedDict):
@@ -231,9 +231,9 @@ class NodeLeaving(TypedDict):
     partitions: int  # Storage partitions not yet copied to other nodes
     groups: int  # Index groups in which it has yet to be replaced as a voter
     shards: int  # Shards of SQL tables not yet copied to other holders
-    volumes: NotRequired[int]  # Volumes not yet moved to other nodes; absent on an older node
-    postgres: NotRequired[str | None]  # What its PostgreSQL member waits for, if it has one; absent on an older node
-    warnings: NotRequired[list[str]]  # What is in the way, such as why a volume cannot move; absent on an older node
+    volumes: int  # Volumes not yet moved to other nodes
+    postgres: str | None  # What its PostgreSQL member waits for, if it has one
+    warnings: list[str]  # What is in the way, such as why a volume cannot move
     pieces: int  # Same as `chunks`
     chunks: int  # Chunks with too few copies elsewhere; counted only when nothing else remains
     empty: bool  # True when nothing remains and the node can be removed

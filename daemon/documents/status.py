@@ -57,11 +57,11 @@ class ThisNode(TypedDict):
     name: str  # Node name, unique in the mesh
     zone: str  # Failure domain; may be empty
     version: str  # Version of freecloud that it runs
-    feature_level: NotRequired[int]  # Highest feature level that it supports; absent from older versions
+    feature_level: int  # Highest feature level that it supports
     uptime_s: float  # Seconds since the daemon started
     addresses: Addresses  # Its listening addresses
     sandbox: str  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
-    sandbox_problems: NotRequired[list[SandboxProblem]]  # Why it has no stronger sandbox; absent on an untrusted node
+    sandbox_problems: list[SandboxProblem]  # Why it has no stronger sandbox
     timing: NotRequired[str]  # Its timing profile: default or patient; absent on an untrusted node
     trusted: bool  # False if it stores only encrypted chunks and has no access to the cluster state
     memory_used_bytes: int  # Memory used by the daemon
@@ -116,7 +116,7 @@ class SeenNode(TypedDict):
     version: str | None  # Version of freecloud that it runs; null until this node has its report
     feature_level: int | None  # Highest feature level that it supports; null until it has connected
     asleep: bool  # Whether it is a hosted node that is asleep or waking; its state is then away
-    part_time: NotRequired[bool]  # Whether it may be off at any time; absent on an older node
+    part_time: bool  # Whether it may be off at any time
     direct: bool  # False if only other nodes can reach it
     heard_s: float | None  # Seconds since the last direct message from it; null for never
 
@@ -125,7 +125,7 @@ class Tolerance(TypedDict):
     """The running nodes that the mesh can and cannot lose now without losing its quorum or PostgreSQL."""
 
     can_lose: list[str]  # Names of the trusted nodes of which any one may fail
-    can_stop: NotRequired[bool]  # Whether the responding node knows no obstacle to stopping; absent on an older node
+    can_stop: bool  # Whether the responding node knows no obstacle to stopping
     needs: list[str]  # Names of the voters, relays and PostgreSQL members whose failure would stop writes
     failures: int  # Number of voters that may fail at the same time
 

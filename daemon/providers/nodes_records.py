@@ -44,10 +44,7 @@ def reread(client: Client, record: NodeService, *, linearizable: bool = False) -
 
 def find_service(client: Client, name: str) -> NodeService | None:
     """Return the record that a node's name or id, or a service's name, stands for. A member's name comes first."""
-    try:
-        services = list_services(client)["services"]
-    except MissingError:  # the daemon's version has no services
-        return None
+    services = list_services(client)["services"]
     named = next((each for each in services if name in (each["name"], each["id"], each["service_name"])), None)
     try:
         node = client.get(f"/v1/nodes/{segment(name)}") if services else None

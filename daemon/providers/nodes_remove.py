@@ -19,7 +19,7 @@ from daemon.providers.nodes_records import (
     service_of,
 )
 from daemon.providers.session import Connect, Progress, Session
-from mesh.errors import FreecloudError, MissingError, NoQuorumError, UsageError, rebuild
+from mesh.errors import FreecloudError, NoQuorumError, UsageError, rebuild
 from scheduler.providers.catalog import PROVIDERS
 
 
@@ -80,7 +80,7 @@ def remove_node(
 
 def _remove_member(client: Client, name: str, force: str | None) -> NodeDeleted:
     answer = client.delete(f"/v1/nodes/{segment(name)}", force=force)
-    notices = answer.get("notices", [])
+    notices = answer["notices"]
     return {"name": answer["name"], "id": answer["id"], "notices": notices, "deleted_service": None, "refreshed": []}
 
 
@@ -139,10 +139,7 @@ def refresh_node(
 
 def refresh_listing(client: Client, connect: Connect, removed: NodeDeleted, *, progress: Progress) -> None:
     """Refresh the services that list a removed node, and drop their warnings from `removed`."""
-    try:
-        records = list_services(client)["services"] if removed["notices"] else []
-    except MissingError:  # the daemon's version has no services
-        return
+    records = list_services(client)["services"] if removed["notices"] else []
     for record in records:
         advice = f"`freecloud nodes refresh {record['name']}`"
         if not any(advice in notice for notice in removed["notices"]):

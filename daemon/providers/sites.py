@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from daemon.client import Client, segment
 from daemon.providers.session import Connect, Progress, Session
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, MissingError, UsageError
 from scheduler.providers.adapter import StaticHost
 from scheduler.providers.catalog import PROVIDERS, find_provider
 
@@ -35,15 +35,8 @@ class SiteRequest:
 
 
 def list_sites(client: Client, app: str) -> list[Site]:
-    """Return the sites of an app.
-
-    Raises:
-        UpgradeNeeded: The node is too old to know sites.
-    """
-    try:
-        sites: list[Site] = client.get("/v1/sites")["sites"]
-    except MissingError:
-        raise UpgradeNeeded("this node cannot publish sites at providers", hint="upgrade the node") from None
+    """Return the sites of an app."""
+    sites: list[Site] = client.get("/v1/sites")["sites"]
     return [site for site in sites if site["app"] == app]
 
 

@@ -1,4 +1,4 @@
-"""Folders on a real node: a round trip without root's privileges, and exchanges with S3 clients and an old daemon."""
+"""Folders on a real node: a round trip without root's privileges, and exchanges with S3 clients."""
 
 from __future__ import annotations
 
@@ -14,10 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.test_mixed_versions import older
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.s3 import create_key, endpoint_of, s3_client, s3_environment
-from tests.old_versions import RELEASED
 
 MIB = 1024 * 1024
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests"
@@ -162,16 +160,3 @@ def test_folders_go_to_and_from_the_aws_cli(node: Daemon, tmp_path: Path) -> Non
     storage(node, "upload", mine, "--bucket", "aws")
     run_client(node, tmp_path, "aws", "s3", "sync", "s3://aws/mine", tmp_path / "back")
     assert contents(tmp_path / "theirs") == contents(tmp_path / "back") == contents(mine)
-
-
-@pytest.mark.nightly
-def test_a_daemon_of_the_released_version_takes_folders(tmp_path: Path) -> None:
-    mine, back = make_folder(tmp_path / "mine"), tmp_path / "back" / "mine"
-    with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:
-        mesh.environment = older(tmp_path / "released", RELEASED)
-        old = copy(mesh.add())
-        old.environment = {}
-        assert "modes and times are not stored" in storage(old, "upload", mine)
-        assert "already up to date" in storage(old, "sync", mine, "--delete")
-        storage(old, "sync", back, "--down", "--delete")
-    assert (contents(back), (back / "plain/empty").is_dir()) == (contents(mine), True)

@@ -19,7 +19,7 @@ from tests.e2e.partitions import WHEREAMI
 from tests.e2e.sql import ask
 from tests.e2e.sshd import PASSWORD, PORT, SSHD, USER, Machine, machine
 from tests.e2e.wheel import install_wheel
-from tests.old_versions import RELEASED, NoHistory, unpack
+from tests.old_versions import FOURTH_RELEASE, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 
@@ -132,7 +132,7 @@ def test_an_interrupted_run_is_finished_with_a_password_as_an_untrusted_user(sit
 
 def test_a_member_on_the_released_version_is_upgraded_with_its_settings(site: Site) -> None:
     try:
-        released = unpack(site.mesh.folder / "released", RELEASED)
+        released = unpack(site.mesh.folder / "released", FOURTH_RELEASE)
     except NoHistory as error:
         missing_data(str(error))
     site.first.destroy()
@@ -146,14 +146,13 @@ def test_a_member_on_the_released_version_is_upgraded_with_its_settings(site: Si
     site.first.environment = {}  # the new command, with the released daemon
     done = site.add("root", "--ingress", f"{site.box.host.address}:{PORT}")  # sshd has that port
     assert (done.status, "was rolled back" in done.err, str(PORT) in done.err) == (1, True, True), done
-    assert site.box.node("root").status()["node"]["version"] == "0.1.0"
+    assert released["PYTHONPATH"] in Path(f"/proc/{site.box.node('root').pid}/environ").read_text()
     assert not list(site.box.folder.glob("local-bin/*"))
     wait_until("the new code is removed", lambda: not list(site.box.folder.glob("opt/freecloud/*/")))
     done = site.add("root")
     assert (done.status, "old was restarted" in done.out, ":6711" in done.out) == (0, True, True), done
     remote = site.box.node("root")
     assert "--unsandboxed=true" in Path(f"/proc/{remote.pid}/cmdline").read_text()
-    wait_until("the upgrade waits for n1", lambda: (remote.status()["upgrade"] or {}).get("waiting_for") == ["n1"])
 
 
 def test_a_refusal_names_its_cause_and_adds_no_node(site: Site) -> None:

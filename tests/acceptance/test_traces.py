@@ -36,6 +36,7 @@ CLIENT = (
     "daemon/client.py",
     "daemon/client_environment.py",
     "daemon/sending.py",
+    "daemon/version.py",
     "mesh/__init__.py",
     "mesh/errors.py",
 )

@@ -33,15 +33,15 @@ def checked(*words: object, cwd: Path, timeout: float = 600, **options) -> str:
     return done.stdout
 
 
-def install(folder: Path, checkout: Path = ROOT) -> Path:
+def install(folder: Path) -> Path:
     """Install the `npm pack` tarball into a new project below `folder`, and return that. No registry is contacted."""
     build, project = folder / "sdk" / "typescript", folder / "project"
-    shutil.copytree(checkout / "sdk" / "typescript", build, ignore=shutil.ignore_patterns("node_modules", "dist"))
+    shutil.copytree(ROOT / "sdk" / "typescript", build, ignore=shutil.ignore_patterns("node_modules", "dist"))
     shutil.copy(ROOT / "LICENSE", folder)
     (build / "node_modules").symlink_to(MODULES)
     npm = ("npm", "--offline", "--no-update-notifier", "--cache", folder / "cache")
     if not (build / "src/schema.ts").exists():
-        (build / "openapi.json").write_text(checked(sys.executable, "-m", "tests.tools.openapi", cwd=checkout))
+        (build / "openapi.json").write_text(checked(sys.executable, "-m", "tests.tools.openapi", cwd=ROOT))
         checked(*npm, "run", "types", cwd=build)
     checked(*npm, "pack", "--pack-destination", folder, cwd=build)
     checked(*npm, "pack", "--ignore-scripts", *(MODULES / name for name in DEPENDENCIES), cwd=folder)

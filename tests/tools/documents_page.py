@@ -189,6 +189,10 @@ def promised(page: str) -> dict[str, str]:
 
 
 def broken_promises(before: str, after: str) -> list[str]:
-    """What the page told before and tells no more, or otherwise."""
+    """Return the fields that were removed or changed type. An optional field may become required."""
     now = promised(after)
-    return [f"{field} ({kind})" for field, kind in promised(before).items() if now.get(field) != kind]
+    return [
+        f"{field} ({kind})"
+        for field, kind in promised(before).items()
+        if now.get(field) not in (kind, kind.removesuffix(", or missing"))
+    ]

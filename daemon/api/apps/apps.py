@@ -96,13 +96,12 @@ async def why_app(call: Call) -> AppReasons:
     words = await last_words(call.services, told.app, told.troubled)
     lines = [*told.lines, *(f"last log line of {replica_id}: {text}" for replica_id, text in words.items())]
     lines += spread_lines(call.services, view, told.app) + describe_distances(view, manifest)
-    scores = replica_scores(call.services, told.app)
-    reasons: AppReasons = {"lines": lines}
+    reasons: AppReasons = {"lines": lines, "scores": replica_scores(call.services, told.app)}
     if manifest.autoscale is not None:
-        reasons = await explain(call.services, told.app, manifest, lines)
+        reasons = await explain(call.services, told.app, manifest, reasons)
     if survival := await survival_if_relevant(call.services, manifest):
         reasons["survival"] = survival
-    return reasons | {"scores": scores}
+    return reasons
 
 
 async def check_manifest(call: Call) -> CheckedManifest:
@@ -111,8 +110,13 @@ async def check_manifest(call: Call) -> CheckedManifest:
     manifest = parse_manifest(text)
     if not call.principal.app:  # the error would name another app
         await check_domains(call.services, manifest, text)
-    checked: CheckedManifest = {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
-    return checked | {"stores_settings": True, "stores_commits": True}
+    return {
+        "name": manifest.name,
+        "source": manifest.source,
+        "replicas": manifest.replicas,
+        "stores_settings": True,
+        "stores_commits": True,
+    }
 
 
 async def plan_app(call: Call) -> Plan:

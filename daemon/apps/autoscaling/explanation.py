@@ -19,7 +19,7 @@ async def read_autoscaler(core: NodeCore, app: str) -> Autoscaler:
     return _document(core, app, await _read_status(core, app))
 
 
-async def explain(core: NodeCore, app: str, manifest: Manifest, lines: list[str]) -> AppReasons:
+async def explain(core: NodeCore, app: str, manifest: Manifest, reasons: AppReasons) -> AppReasons:
     """Add the settings, the signals and each change to the explanation of an autoscaled app."""
     settings = manifest.autoscale
     assert settings is not None
@@ -32,7 +32,8 @@ async def explain(core: NodeCore, app: str, manifest: Manifest, lines: list[str]
         *(f"{each['at']} {each['before']} to {each['after']}: {each['reason']}" for each in document["changes"]),
     ]
     return {
-        "lines": [*lines, *(f"autoscale: {line}" for line in added)],
+        "lines": [*reasons["lines"], *(f"autoscale: {line}" for line in added)],
+        "scores": reasons["scores"],
         "autoscale": autoscale_settings(settings),
         "autoscaler": document,
     }

@@ -12,7 +12,6 @@ import shlex
 import signal
 import struct
 import subprocess
-import tempfile
 import termios
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -26,9 +25,7 @@ from daemon.client import Client
 from daemon.client_websocket import WebSocket, open_websocket
 from mesh.errors import FreecloudError
 from scheduler.runtimes.procfs import processes_with_arguments
-from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, Daemon, cluster, wait_until
-from tests.old_versions import RELEASED, NoHistory, unpack
-from tests.tiers import missing_data
+from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, Daemon, wait_until
 
 MANIFEST = "name: web\ncommand: python3 -m http.server $PORT --bind 127.0.0.1\nresources: {memory: 64Mi}\n"
 PATH = "/v1/apps/web/exec"
@@ -264,26 +261,3 @@ def test_a_wrong_message_is_named_and_ends_the_session(mesh: Mesh, messages: lis
             connection.send(message)
         assert last_message(connection)["problem"]["title"].startswith(title)
     mesh.wait_no_command_left()
-
-
-@pytest.mark.nightly
-def test_a_released_node_runs_the_command_without_input(tmp_path: Path) -> None:
-    with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as made:
-        try:
-            made.environment = unpack(tmp_path / "released", RELEASED)
-        except NoHistory as error:
-            missing_data(str(error))
-        old = made.add()
-        (tmp_path / "app").mkdir()
-        (tmp_path / "app" / "app.yaml").write_text(MANIFEST)
-        assert old.run("deploy", "--manifest", str(tmp_path / "app" / "app.yaml")).status == 0
-        made.environment = {}
-        mixed = Mesh(old, made.add())
-        wait_until("both nodes see each other", lambda: all(made.alive(node) == 2 for node in made.nodes))
-        for node in made.nodes:
-            done = mixed.run("--", "sh", "-c", "cat; echo ran", node=node, input=b"")
-            assert (done.returncode, done.stdout, done.stderr) == (0, b"ran\n", b"")
-            done = mixed.run("--", "cat", node=node, input=b"lost")
-            assert (done.returncode, done.stdout, b"gets no input" in done.stderr) == (0, b"", True)
-            done = mixed.run("-i", "--", "cat", node=node, input=b"lost")
-            assert (done.returncode, b"upgrade that node" in done.stderr) == (4, True)

@@ -134,17 +134,6 @@ def test_a_part_that_another_client_replaced_is_not_joined(transfer: Transfer) -
     assert transfer.finish()[-1] == SIZE
 
 
-def test_a_node_without_the_routes_gets_one_request(transfer: Transfer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A method that this node lacks is the double of a method that an older node lacks."""
-    call = Client.call
-
-    def unknown(client: Client, method: str, path: str, **options: Any) -> Any:
-        return call(client, "PATCH" if method == "POST" else method, path, **options)
-
-    monkeypatch.setattr(Client, "call", unknown)
-    assert transfer.finish() == [SIZE]
-
-
 @pytest.mark.nightly
 def test_an_object_is_replaced_in_a_bucket_without_room_for_parts(transfer: Transfer, node: Daemon) -> None:
     transfer.finish()

@@ -27,8 +27,8 @@ def state(level: int, *members: Member, hosted: tuple[Member, ...] = ()) -> Any:
     )
 
 
-def status(level: int | None, *others: tuple[str, str | None, int | None, str], upgrade: Any = None) -> Any:
-    own = {"name": "a", "version": VERSION} | ({} if level is None else {"feature_level": level})
+def status(level: int, *others: tuple[str, str | None, int | None, str], upgrade: Any = None) -> Any:
+    own = {"name": "a", "version": VERSION, "feature_level": level}
     sees = [
         dict(zip(("name", "version", "feature_level", "state"), each, strict=True), asleep=False) for each in others
     ]
@@ -83,8 +83,8 @@ def test_the_last_step_waits_for_the_leader() -> None:
 
 @pytest.mark.parametrize(
     ("level", "advice"),
-    [(None, "restart that daemon"), (FEATURE_LEVEL - 1, "restart that daemon"), (FEATURE_LEVEL + 1, "upgrade this")],
+    [(FEATURE_LEVEL - 1, "restart that daemon"), (FEATURE_LEVEL + 1, "upgrade this")],
 )
-def test_a_daemon_of_another_version_than_the_command_is_noticed(level: int | None, advice: str) -> None:
+def test_a_daemon_of_another_version_than_the_command_is_noticed(level: int, advice: str) -> None:
     assert advice in mismatch_warning(status(level))
     assert version_fields(status(level))["version"].startswith(VERSION)

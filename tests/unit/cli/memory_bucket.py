@@ -13,7 +13,7 @@ import pytest
 
 from cli.storage import buckets, sync, transfers
 from cli.storage import commands as storage
-from mesh.errors import ConflictError, UnreachableError, UsageError
+from mesh.errors import ConflictError, UnreachableError
 
 PLACE = "/v1/buckets/files/"
 UPLOADED_AT = "2020-01-01T00:00:00Z"
@@ -26,7 +26,6 @@ class Bucket:
         self.objects: dict[str, bytes] = {}
         self.kinds: dict[str, str] = {}
         self.metadata: dict[str, dict[str, str]] = {}
-        self.stores_metadata = True  # False for a daemon that is too old
         self.part_sizes: dict[str, list[int]] = {}  # of multipart objects
         self.patched: list[str] = []
         self.breaks_off_at: int | None = None
@@ -55,8 +54,6 @@ class Bucket:
             return {"buckets": [{"name": "files", "expiry": self.expiry}]}
         if path == "/v1/versions/files":
             return {"versions": [{"key": "a", "version": version} for version in ("removal", "2", "1")], "after": ""}
-        if "metadata" in query and not self.stores_metadata:
-            raise UsageError("unknown query parameter 'metadata'")
         keys = [key for key in sorted(self.objects) if key.startswith(query["prefix"])][: query.get("limit")]
         self.listed += len(keys)
         objects = [self.document(key) for key in keys]
@@ -79,7 +76,7 @@ class Bucket:
     ) -> Any:
         key = unquote(path.removeprefix(PLACE))
         self.objects[key], self.kinds[key] = content.read(), kind
-        self.metadata[key] = _metadata_in(headers) if self.stores_metadata else {}
+        self.metadata[key] = _metadata_in(headers)
         self.part_sizes.pop(key, None)
         self.sent.append(key)
         return self.document(key)

@@ -8,6 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
+
 from cli.commands.doctor import LACKS, _closed, _daemon, _home, _port
 from cli.commands.up import _make_private_if_new
 from daemon.client import Client
@@ -75,25 +77,32 @@ def test_every_rung_of_the_ladder_is_told_with_what_it_lacks() -> None:
 def test_what_a_rung_lacks_is_told_on_an_open_network_too() -> None:
     answers: dict[str, Any] = {
         "/v1/status": {
-            "node": {"name": "n1", "version": "1", "sandbox": "landlock, open network", "trusted": True},
+            "node": {
+                "name": "n1",
+                "version": "1",
+                "sandbox": "landlock, open network",
+                "sandbox_problems": [],
+                "trusted": True,
+            },
             "quorum": {"has_quorum": True},
             "warnings": [],
         },
         "/v1/nodes": {"nodes": []},
-        "/v1/ingress": {},
+        "/v1/ingress": {"redirect_loops": []},
         "/v1/certificate": {"expires_at": None, "warnings": []},
     }
     findings = _daemon(cast(Client, SimpleNamespace(get=answers.__getitem__)), here=False)
     assert any(LACKS["landlock"] in finding["text"] for finding in findings)
 
 
-def test_replication_after_a_join_is_a_note_and_refused_uploads_are_a_problem() -> None:
+def test_replication_after_a_join_is_a_note_and_refused_uploads_are_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cli.commands.doctor.node_findings", lambda client: ())
     warnings = ["older files may have only one copy until replication finishes", "uploads are refused"]
-    node = {"name": "n1", "version": "1", "sandbox": "landlock", "trusted": True}
+    node = {"name": "n1", "version": "1", "sandbox": "landlock", "sandbox_problems": [], "trusted": True}
     answers: dict[str, Any] = {
         "/v1/status": {"node": node, "quorum": {"has_quorum": True}, "warnings": warnings},
         "/v1/nodes": {"nodes": []},
-        "/v1/ingress": {},
+        "/v1/ingress": {"redirect_loops": []},
         "/v1/certificate": {"expires_at": None, "warnings": []},
     }
     *_, note, problem = _daemon(cast(Client, SimpleNamespace(get=answers.__getitem__)), here=False)

@@ -51,5 +51,5 @@ def test_a_daemon_that_dies_before_it_says_that_it_stops_was_not_stopped(
         yield from told
         raise UnreachableError("the daemon went away in the middle of its answer")
 
-    monkeypatch.setattr(down, "client_of", lambda options: SimpleNamespace(lines=lines))
+    monkeypatch.setattr(down, "client_of", lambda options, checks_level: SimpleNamespace(lines=lines))
     assert main(["down", "--home", str(tmp_path)]) == status

@@ -220,16 +220,6 @@ def test_windows_keeps_the_stored_modes(bucket: Bucket, up: list[str], monkeypat
     assert {key: each["mode"] for key, each in bucket.metadata.items()} == {"mine/": "40700", "mine/a": "100600"}
 
 
-def test_an_old_daemon_takes_files_and_empty_folders_with_a_warning(
-    bucket: Bucket, up: list[str], down: list[str], capsys: Capture
-) -> None:
-    bucket.stores_metadata = False
-    make("mine", {"secret/": 0o700, "secret/a": 0o600, "empty/": 0o755})
-    assert (main(up), "modes and times are not stored" in capsys.readouterr().err) == (0, True)
-    assert (main(up), main(down), bucket.sent) == (0, 0, ["mine/empty/", "mine/secret/a"])
-    assert modes("back/mine").keys() == modes("mine").keys()
-
-
 def test_delete_carries_the_removal_of_folders(bucket: Bucket) -> None:
     make("mine", {"a": 0o644, "gone/empty/": 0o755, "fixed/": 0o555, "fixed/a": 0o444, "emptied/a": 0o644})
     commands = [["storage", "sync", "mine", "--delete"], ["storage", "sync", "back/mine", "--down", "--delete"]]

@@ -16,7 +16,8 @@ CASES = json.loads((ROOT / "dashboard/src/lib/app_states.json").read_text())
 
 @pytest.mark.parametrize(("name", "changes"), CASES)
 def test_the_cli_names_an_apps_state_as_the_dashboard_does(name, changes):
-    assert app_state({"state": "stable", "replicas": 2, "healthy": 2, **changes}) == name
+    app = {"state": "stable", "replicas": 2, "healthy": 2, "asleep": 0, "stopped": False, "idle": False}
+    assert app_state(app | changes) == name
 
 
 def test_the_guide_lists_every_state():

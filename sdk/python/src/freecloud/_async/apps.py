@@ -96,7 +96,7 @@ class AsyncApps:
         return await (deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile))
 
     async def settings(self, name: str) -> builtins.list[Setting]:
-        return (await self.get(name)).get("settings", [])
+        return (await self.get(name))["settings"]
 
     async def set(
         self,

@@ -97,7 +97,7 @@ class Apps:
         return deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile)
 
     def settings(self, name: str) -> builtins.list[Setting]:
-        return (self.get(name)).get("settings", [])
+        return (self.get(name))["settings"]
 
     def set(
         self,

@@ -86,7 +86,7 @@ class Storage:
 
     def buckets(self) -> builtins.list[Bucket]:
         found = self._session.get("/v1/buckets")
-        if found.get("unavailable_groups"):
+        if found["unavailable_groups"]:
             raise UnavailableError("cannot list all buckets", why="the node has no copy of a part of the index yet")
         return cast("list[Bucket]", found["buckets"])
 

@@ -62,7 +62,7 @@ class AppSummary(TypedDict):
     reason: str  # Why the release failed or was rolled back; otherwise empty
     release: int  # Number of the current release
     replicas: int  # Desired number of replicas; 0 while the app is stopped
-    stopped: NotRequired[bool]  # Whether `apps stop` has stopped it; absent on an older node
+    stopped: bool  # Whether `apps stop` has stopped it
     replicas_at_start: NotRequired[int]  # Number of replicas that `apps start` brings back; absent unless it is stopped
     service: NotRequired[str]  # NAME:PORT at which apps that use it connect; absent unless it is a private service
     compose_project: NotRequired[str]  # Compose project that it belongs to; absent if none
@@ -71,8 +71,8 @@ class AppSummary(TypedDict):
     main_app: NotRequired[str]  # App of which it is a process; absent if none
     healthy: int  # Number of healthy replicas
     asleep: int  # Number of replicas on nodes that are asleep; a request wakes them
-    idle: NotRequired[bool]  # Whether it has scaled to zero; a request starts it. Absent on an older node
-    autoscale: NotRequired[AutoscaleSettings | None]  # Null if it does not autoscale; absent on an older node
+    idle: bool  # Whether it has scaled to zero; a request starts it
+    autoscale: AutoscaleSettings | None  # Null if it does not autoscale
     urls: list[str]  # URLs of the app on the responding node, preferred one first
     holders: list[str]  # Names of the nodes that store its source
     debts: list[str]  # Same as `warnings`
@@ -141,7 +141,7 @@ class ReleaseDetails(Release):
 
     current: bool  # Whether it is the app's current release
     made_by: Literal["deploy", "set"]  # set: by `apps set` or `apps unset`, from the stored source
-    deployed_by: NotRequired[str]  # Who made it, such as `token 'ci'`; absent if it is older than feature level 30
+    deployed_by: NotRequired[str]  # Who made it, such as `token 'ci'`; absent in a release from before 0.3.0
     commit: str | None  # Git commit of the source; null if unknown
     dirty: bool | None  # Whether the source differed from that commit; null if unknown
     commit_details: NotRequired[CommitDetails]  # Absent if unknown
@@ -236,12 +236,12 @@ class App(AppSummary):
     """One app with its replicas and releases."""
 
     kind: Literal["web", "worker", "service"]  # Kind of the current release; only a web app has URLs
-    port: NotRequired[int | None]  # Port at which other apps reach it; null for a worker, absent on an older node
+    port: int | None  # Port at which other apps reach it; null for a worker
     found: NotRequired[Observed]  # Absent if nothing was found
     networks: NotRequired[list[SharedNetwork]]  # The networks of its current release; absent if it has none
     internal: NotRequired[bool]  # True if it reaches only `uses` and its networks; otherwise absent
-    uses: NotRequired[list[UsedService]]  # The services that its current release names; absent on an older node
-    used_by: NotRequired[list[str]]  # The apps that name it in `uses`; absent on an older node
+    uses: list[UsedService]  # The services that its current release names
+    used_by: list[str]  # The apps that name it in `uses`
     placed: list[Replica]  # Its replicas, including those that are starting or stopping
     releases: list[Release]  # The current release and those available for rollback
     current_since: str  # Time of the deploy or rollback that made the current release current (ISO 8601, UTC)
@@ -252,18 +252,18 @@ class App(AppSummary):
     project: str | None  # Id of the project in which `freecloud deploy` detected it; null if it has a manifest
     detection: NotRequired[int | None]  # Version of the rules that detected it; null if it has a manifest
     container: NotRequired[AppContainer]  # Absent unless its current release runs as a container
-    bucket: NotRequired[str | None]  # Bucket that it has an access key for; null if none, absent on an older node
-    sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
+    bucket: str | None  # Bucket that it has an access key for; null if none
+    sites: list[Site]  # Its sites at providers
     published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
     volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has none
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
-    settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
-    removed_settings: NotRequired[list[str]]  # Keys that `apps unset` removed, or that `apps set` left empty
-    commit: NotRequired[str | None]  # Git commit of the current release; null if unknown, absent on an older node
+    settings: list[Setting]  # Settings of the current release, with defaults
+    removed_settings: list[str]  # Keys that `apps unset` removed, or that `apps set` left empty
+    commit: str | None  # Git commit of the current release; null if unknown
     commit_details: NotRequired[CommitDetails]  # Absent if unknown
-    access: NotRequired[str]  # Who can reach its URLs, as a sentence; absent without URLs, and on an older node
+    access: NotRequired[str]  # Who can reach its URLs, as a sentence; absent without URLs
     follows: NotRequired[FollowedBranch]  # Absent unless it deploys each new commit of a branch
-    dirty: NotRequired[bool | None]  # Whether its source differed from that commit; null if unknown
+    dirty: bool | None  # Whether its source differed from that commit; null if unknown
 
 
 class Obstacle(TypedDict):
@@ -290,8 +290,8 @@ class CheckedManifest(TypedDict):
     name: str  # App name
     source: str  # Source directory or archive, as written in the manifest
     replicas: int  # Desired number of replicas
-    stores_commits: NotRequired[bool]  # Whether a deploy takes `author` and `subject`; absent on an older node
-    stores_settings: NotRequired[bool]  # Whether a deploy takes `commit`, `dirty` and `unedited_manifest`
+    stores_commits: bool  # Always true: a deploy takes `author` and `subject`
+    stores_settings: bool  # Always true: a deploy takes `commit`, `dirty` and `unedited_manifest`
 
 
 class DeployLine(TypedDict):
@@ -338,7 +338,7 @@ class RolledBack(TypedDict):
 
     name: str  # App name
     release: int  # Release that the app rolls back to
-    changes: NotRequired[list[SettingChange]]  # Settings that change; absent on an older node
+    changes: list[SettingChange]  # Settings that change
     stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
     snapshot: NotRequired[int]  # Snapshot of its volumes that was taken first; absent if none was
     warnings: NotRequired[list[str]]  # Problems with its volumes, and a pause of following; absent if there are none
@@ -368,15 +368,15 @@ class RemovalEffects(TypedDict):
     processes: NotRequired[list[str]]  # Apps of its processes, which are removed with it; absent if it has none
     servers: NotRequired[dict[str, str]]  # The program of each app that `redis`, `mongodb` or `mysql` names; they stay
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
-    volumes: NotRequired[list[str]]  # Names of its volumes, which stay with their snapshots; absent on an older node
+    volumes: list[str]  # Names of its volumes, which stay with their snapshots
 
 
 class AppRemoved(TypedDict):
     """The result of removing an app, or its preview."""
 
     name: str  # App name
-    done: NotRequired[bool]  # False in a preview; absent on an older node
-    effects: NotRequired[RemovalEffects]  # Absent on an older node
+    done: bool  # False in a preview
+    effects: RemovalEffects  # What the removal stops, deletes and keeps
     sites: NotRequired[list[Site]]  # Its sites at providers, which stay online; absent if it has none
 
 

@@ -67,7 +67,7 @@ class Node(TypedDict):
     provider: str  # Who hosts the machine; may be empty
     labels: dict[str, str]  # Labels for constraints in app.yaml
     trusted: bool  # Whether it may read the cluster state
-    part_time: NotRequired[bool]  # Whether it may be off at any time; absent on an older node
+    part_time: bool  # Whether it may be off at any time
     hosted: bool  # Whether it is a container that was added with `nodes add`
     asleep: bool  # Whether it is asleep or waking; its state is then away
     sleep: NodeSleep | None  # Null unless its provider stops idle containers
@@ -75,13 +75,13 @@ class Node(TypedDict):
     traffic: NodeTraffic | None  # Its traffic this month; null unless it is hosted
     url: str | None  # Public URL of a hosted node or another gateway
     addresses: KnownAddresses  # Its addresses
-    api_url: str | None  # Where browsers reach its API and dashboard; null while any node runs an older version
+    api_url: str | None  # Where browsers reach its API and dashboard; null if unknown
     link: NodeLink | None  # The responding node's connection to it; null if none is open
     version: str | None  # Version of freecloud that it runs
     feature_level: int | None  # Highest feature level that it supports; null until it has connected
     sandbox: str | None  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
-    architecture: NotRequired[str | None]  # As images name it, such as amd64; null unless it has reported one
-    why_no_containers: NotRequired[str | None]  # Why it cannot run containers; empty if it can, null if unknown
+    architecture: str | None  # As images name it, such as amd64; null unless it has reported one
+    why_no_containers: str | None  # Why it cannot run containers; empty if it can, null if unknown
     takes_apps: bool | None  # Whether it accepts apps
     cpus: float | None  # Number of CPUs of its machine
     memory_bytes: int | None  # Memory of its machine

@@ -185,7 +185,9 @@ class Scheduler:
         if deadline is not None:
             await self._ledger.read_barrier(deadline=deadline)
         kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
-        return self._pinned(draft_deploy(manifest_text, self._current(name), unedited, kept=kept))
+        app = self._ledger.state.apps.get(name)
+        has_run = app is not None and (app.state is not ReleaseState.FAILED or bool(app.previous_stable))
+        return self._pinned(draft_deploy(manifest_text, self._current(name), unedited, kept=kept, has_run=has_run))
 
     async def draft_installed(
         self, manifest_text: str, installed: Installed, values: Mapping[str, str], *, deadline: float

@@ -1,4 +1,4 @@
-"""`freecloud init`: detect the app in a folder, and write its app.yaml by the newest rules that the mesh supports.
+"""`freecloud init`: detect the app in a folder, and write its app.yaml.
 
 If a node is running, the command also checks whether the app is already deployed, and keeps its stored settings and
 what its deploys have found out.
@@ -21,7 +21,6 @@ from daemon.apps.source.deployed_app import (
     check_same_project,
     deployed_processes,
     find_app,
-    mesh_rules,
     names_external_database,
     namesake_warnings,
     own_secrets,
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
 class _Deployed(NamedTuple):
     app: App | None
     secrets: list[str]  # the names of its own
-    rules: int  # the highest version of the detection rules that the mesh supports
     namesakes: list[str]  # warnings about other apps of this project
     postgres_obstacle: str = ""
 
@@ -58,9 +56,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 def run(options: argparse.Namespace) -> int:
     from daemon.apps.detection.container_app import Source
     from daemon.apps.detection.detect import check_name
+    from daemon.apps.detection.existing_app import app_names, group_of, source_of
     from daemon.apps.detection.findings import findings_of
-    from daemon.apps.detection.project import OBSERVING_RULES
-    from daemon.apps.detection.rules import app_names, group_of, source_of
     from daemon.apps.source.detection import chooses, detect_folder, folder_name, report
 
     take_folder(options)
@@ -71,19 +68,19 @@ def run(options: argparse.Namespace) -> int:
     if existing is not None and not options.force:
         raise ConflictError(f"{existing} already exists", hint="deploy it with `freecloud deploy`, or add --force")
     name = "" if options.name is None else check_name(options.name)
-    app, secrets, rules, namesakes, obstacle = _ask_node(
+    app, secrets, namesakes, obstacle = _ask_node(
         options, name or next(iter(app_names(folder_name(folder), "", "")), ""), folder
     )
     secrets = [*secrets, *stored_variables(app)]
-    detect = partial(detect_folder, folder, name=name, arguments=None, rules=rules, newest_rules=rules, secrets=secrets)
+    detect = partial(detect_folder, folder, name=name, arguments=None, secrets=secrets)
     source = source_of(app if app and app.get("container") and existing is None else None)
     if options.dockerfile is not None:
         source = Source("dockerfile", dockerfile_in(folder, options.dockerfile))
     detect = partial(detect, stored=stored_settings(app), postgres_obstacle=obstacle, source=source)
-    detect = partial(detect, findings=findings_of(app), group=group_of(app, app, "", rules))
+    detect = partial(detect, findings=findings_of(app), group=group_of(app, app, ""))
     found = with_entry(options, lambda: detect(source=chosen_source(options, source)))
     detect = partial(detect, source=chosen_source(options, source))
-    if app and rules >= OBSERVING_RULES and (running := deployed_processes(client_of(options), found, folder)):
+    if app and (running := deployed_processes(client_of(options), found, folder)):
         detect = partial(detect, group=running)
         found = detect()
     if not name and (existing is None or (app and app.get("project"))):  # the existing manifest may have deployed it
@@ -108,20 +105,17 @@ def run(options: argparse.Namespace) -> int:
 
 def _ask_node(options: argparse.Namespace, name: str, folder: Path) -> _Deployed:
     """Find out what a node can tell about the app. Without a node, the app counts as new."""
-    from daemon.apps.detection.project import ENGINE_RULES, RULES
-
     try:
         if name:  # otherwise detection reports that the folder gives no name
             client = client_of(options)
             app = find_app(client, name)
             namesakes = [] if app or options.name else namesake_warnings(client, name, folder)
-            rules = mesh_rules(client)
-            obstacle = postgres_obstacle(client, name) if rules >= ENGINE_RULES else ""
-            return _Deployed(app, own_secrets(client, name), rules, namesakes, obstacle)
+            obstacle = postgres_obstacle(client, name)
+            return _Deployed(app, own_secrets(client, name), namesakes, obstacle)
     except (UnavailableError, RefusedError) as error:
         if error.stable_code != "daemon.absent":
             output.warn(f"cannot check whether {name} is deployed already: {error.what}")
-    return _Deployed(None, [], RULES, [])
+    return _Deployed(None, [], [])
 
 
 def _own_url(folder: Path, secrets: list[str]) -> str:

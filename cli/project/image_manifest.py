@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from daemon.apps.detection.image_app import detect_image, image_id, read_reference
-from daemon.apps.source.deployed_app import find_app, mesh_rules
+from daemon.apps.source.deployed_app import find_app
 from daemon.apps.source.detection import report
 from daemon.client import Client
 from mesh.errors import ConflictError, UsageError
@@ -28,8 +28,7 @@ def image_manifest(options: argparse.Namespace, client: Client, tags: Sequence[s
     if not image and not options.name:
         raise UsageError("the image in the archive has no name", hint="name the app with --name")
     image = image or f"localhost/{options.name}"
-    read_reference(image)  # reported even if no node answers
-    found = detect_image(image, options.name or "", mesh_rules(client))
+    found = detect_image(image, options.name or "")
     if not options.name:
         _check_same_image(find_app(client, found["name"]), image)
     if not options.json and options.image:

@@ -16,9 +16,8 @@ from cli.providers import sites_files
 from cli.providers.connect import Connector
 from cli.providers.sites_build import build_site
 from daemon.apps.detection.container_app import Source
-from daemon.apps.detection.rules import app_names
-from daemon.apps.source.deployed_app import mesh_rules, own_secrets
-from daemon.apps.source.detection import chooses, detect_folder, folder_name, project_errors_first, report
+from daemon.apps.source.deployed_app import own_secrets
+from daemon.apps.source.detection import chooses, detect_folder, report
 from daemon.apps.source.identity import project_ids
 from daemon.client import Client
 from daemon.providers.sites import SiteRequest, find_site, publish_site
@@ -34,8 +33,8 @@ if TYPE_CHECKING:
     from daemon.documents.apps import Plan, Site, SiteLine, Step
 
 NETLIFY_CREDITS = "each deploy that changes the site uses 15 Netlify credits; the free plan has 300 a month"
-CURRENT_RULES = "-2"
-"""Ends the project id of a site that was detected by version 2 of the rules; its record has no other place for that."""
+ID_SUFFIX = "-2"
+"""Ends the project id of a detected site. It is part of the stored format, although the oldest records lack it."""
 
 PROVIDER_FILES = {"vercel": ("vercel.json",), "netlify": ("netlify.toml", "_redirects", "_headers")}
 
@@ -53,7 +52,7 @@ class Project:
 
 def deploy_site(options: argparse.Namespace, project: Project) -> int:
     provider = find_provider(options.provider, "sites")
-    app, rules = _static_app(options, project, provider)
+    app = _static_app(options, project, provider)
     builds = bool(app.install or app.build) and not options.no_build
     client = client_of(options)
     record = find_site(client, app.name, provider.name)
@@ -62,7 +61,7 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
         record
         and project.manifest is None
         and not options.name
-        and (record["project"] or "").removesuffix(CURRENT_RULES) not in ids
+        and (record["project"] or "").removesuffix(ID_SUFFIX) not in ids
     ):
         why = f"it was deployed from {'another project' if record['project'] else 'a manifest'}"
         hint = f"choose another name with `--name OTHER`, or replace that site with `--name {app.name}`"
@@ -93,7 +92,7 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
 
         on_wait.set(output.note)
         say(f"publishing {output.count(len(files), 'file')} at {provider.title}")
-        origin = ids[0] + CURRENT_RULES * (rules > 1)
+        origin = ids[0] + ID_SUFFIX if project.manifest is None else ""
         url = publish_site(client, session, SiteRequest(app.name, files, app.spa, origin), progress=say)
     problem = visitor_problem(provider.name, url)
     say(f"{app.name} is {'published' if problem else 'live'} at {provider.title}", url)
@@ -102,21 +101,11 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
     return 0
 
 
-def _static_app(options: argparse.Namespace, project: Project, provider: Provider) -> tuple[StaticApp, int]:
-    """Read or detect the manifest, and refuse an app that needs a server. Also return the rules that detected it."""
-    rules = 0
+def _static_app(options: argparse.Namespace, project: Project, provider: Provider) -> StaticApp:
+    """Read or detect the manifest, and refuse an app that needs a server."""
     text, why = project.manifest, f"{project.manifest_path} does not have `runtime: static`"
     if text is None:
-        with project_errors_first(project.folder, options.name or "", source=Source("site")):
-            rules, newest = _site_rules(options, project.folder, provider)
-        found = detect_folder(
-            project.folder,
-            name=options.name or "",
-            database=False,
-            rules=rules,
-            newest_rules=newest,
-            source=Source("site"),
-        )
+        found = detect_folder(project.folder, name=options.name or "", database=False, source=Source("site"))
         text, why = found["manifest"] or "", f"this is {found['summary']}"
         found["choices"] = [choice for choice in found["choices"] if choice["key"] not in ("resources", "versions")]
         if options.json:
@@ -130,18 +119,7 @@ def _static_app(options: argparse.Namespace, project: Project, provider: Provide
         raise UsageError(f"{provider.title} can host only static sites", why=why, hint=hint, code="site.not-static")
     if project.manifest is not None and app.unused_keys:
         output.warn(f"these keys have no effect at {provider.title}: {', '.join(app.unused_keys)}")
-    return replace(app, name=options.name or app.name), rules
-
-
-def _site_rules(options: argparse.Namespace, folder: Path, provider: Provider) -> tuple[int, int]:
-    """Return the detection rules for a site, which keeps those of its first deploy, and the mesh's newest."""
-    client = client_of(options)
-    newest = mesh_rules(client)
-    for name in app_names(folder_name(folder), options.name or "", ""):
-        record = find_site(client, name, provider.name)
-        if record and not (record["project"] or "").endswith(CURRENT_RULES):
-            return 1, newest
-    return newest, newest
+    return replace(app, name=options.name or app.name)
 
 
 def _build_secrets(client: Client, app: StaticApp, values: Mapping[str, str]) -> dict[str, str]:

@@ -11,8 +11,7 @@ from daemon.deploys.caller import Caller, require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.order import DeployOrder
-from daemon.deploys.steps.checks import check_draft, check_rules_know_containers, require_mounts
-from daemon.deploys.steps.older_rules import check_rules_keep_parts
+from daemon.deploys.steps.checks import check_draft, require_mounts
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -103,8 +102,6 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
         raise UsageError("field 'images' needs `image` or `dockerfile` in the manifest")
     if deployment.guard is not None:
         deployment.guard()
-    check_rules_know_containers(draft)
-    check_rules_keep_parts(services.ledger.state, draft)
     if deployment.images:
         for digest in deployment.images:
             check_digest(digest)

@@ -20,6 +20,7 @@ from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
 from scheduler.manifest.image_volumes import with_inherited
 from scheduler.manifest.manifest import DETECTED, Installed, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
+from scheduler.manifest.redeploys import carried_settings, check_volumes_kept, with_settings
 from scheduler.manifest.resources import as_detected
 
 Stored = dict[str, str | None]
@@ -50,18 +51,49 @@ class Draft:
     joining: Joining | None = None
 
 
-def draft_deploy(text: str, base: Release | None, unedited: str | None = None, *, kept: Kept = None) -> Draft:
+def draft_deploy(
+    text: str, base: Release | None, unedited: str | None = None, *, kept: Kept = None, has_run: bool = True
+) -> Draft:
     """Draft a deploy. If `unedited` is given, the differences between it and `text` become stored settings.
+
+    Args:
+        has_run: Whether the app has ever run. If so, a detected manifest keeps its data and secrets.
 
     Raises:
         ManifestError: The text is invalid.
-        UsageError: It contradicts a stored setting.
+        UsageError: It contradicts a stored setting, or cannot keep the app's data.
     """
-    draft = _draft_deploy(text, base, unedited, _stored_in(base, kept))
+    if base is not None and has_run and DETECTED.search(text):
+        draft = _draft_redeploy(text, base, unedited, _stored_in(base, kept))
+    else:
+        draft = _draft_deploy(text, base, unedited, _stored_in(base, kept))
     if base is None or (installed := decode_manifest(base.manifest).installation) is None:
         return draft
     notice = f"this replaces {installed.title} from the catalog, so `freecloud catalog` no longer manages {base.app}"
     return replace(draft, notices=(*draft.notices, notice))
+
+
+def _draft_redeploy(text: str, base: Release, unedited: str | None, inherited: Stored) -> Draft:
+    """Draft the deploy of a detected manifest, with the database, the volumes and the secrets of `base`."""
+    detected = parse(text)
+    typed = {} if unedited is None else differences(unedited, text)
+    carried = carried_settings(detected, flatten(text), base, {**inherited, **typed})
+    if carried:
+        keys = ", ".join(carried)
+        text = with_settings(detected.name, text, carried)
+        unedited = with_settings(detected.name, unedited, carried) if typed and unedited is not None else None
+        try:
+            parse(text)
+        except ManifestError as error:
+            what = f"the detected settings cannot keep these of {base.app}: {keys}"
+            hint = f"deploy with an app.yaml, or first remove them with `freecloud apps unset {base.app} KEY`"
+            raise UsageError(what, why=error.what, hint=hint, code="app.settings") from error
+    draft = _draft_deploy(text, base, unedited, inherited)
+    if "volumes" not in typed:
+        check_volumes_kept(draft.manifest, base)
+    if not carried:
+        return draft
+    return replace(draft, notices=(*draft.notices, f"keeping from release {base.number}: {keys}"))
 
 
 def _draft_deploy(text: str, base: Release | None, unedited: str | None, inherited: Stored) -> Draft:

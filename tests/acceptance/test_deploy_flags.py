@@ -11,8 +11,6 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
-from daemon.apps.source.identity import with_project
-from mesh.errors import ConflictError
 from tests.acceptance.test_first_deploy import CONFLICT, run_in
 from tests.e2e import images, registry
 from tests.e2e.cluster import Daemon, cluster, freecloud
@@ -138,9 +136,6 @@ def test_an_app_stays_what_it_was_deployed_as(node: Daemon, tmp_path: Path) -> N
     write(shop, {"last.txt": "next day"})
     assert "shop stays a container" in run_in(shop, node, "deploy").err
     assert page(node, "shop") == "next day"
-    older = with_project("# detection rules 4\nname: shop\nruntime: static\n", shop)
-    with pytest.raises(ConflictError, match="older than containers"):
-        node.client.post("/v1/apps", {"manifest": older, "bundle": "0" * 64})
     run_in(shop, node, "deploy", "--detect")
     assert page(node, "shop") == "static"
 

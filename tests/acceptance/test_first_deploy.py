@@ -294,7 +294,7 @@ def test_a_checkout_under_another_name_is_told_of_the_projects_app(node: Daemon,
     node.client.delete("/v1/apps/till")
 
 
-def test_render_yaml_applies_to_a_new_app_and_only_after_init_to_an_earlier_one(node: Daemon, tmp_path: Path) -> None:
+def test_render_yaml_applies_to_a_new_app_and_to_an_earlier_one(node: Daemon, tmp_path: Path) -> None:
     blueprint = """
         services:
           - type: web
@@ -314,11 +314,8 @@ def test_render_yaml_applies_to_a_new_app_and_only_after_init_to_an_earlier_one(
     earlier = tmp_path / "earlier"
     write(earlier, {"old.yaml": with_project(f"name: earlier\ncommand: python app.py\n{QUICK}", earlier)})
     assert "add `build: " in run_in(earlier, node, "deploy", "--manifest", "old.yaml").err
-    assert "run `freecloud init`: `build: " in run_in(earlier, node, "deploy").err
-    assert ("MODE" in seen_by(node, "earlier")["env"], node.client.get("/v1/apps/earlier")["detection"]) == (False, 1)
-    for name in ("fresh", "earlier"):
-        answer = node.client.post("/v1/apps/detect", {"folder": name, "files": [], "texts": files})
-        assert ("MODE: live" in answer["manifest"]) == (name == "fresh")
+    assert "env.MODE: (not set) -> live" in run_in(earlier, node, "deploy").err
+    assert seen_by(node, "earlier")["env"]["MODE"] == "live"
     assert "MODE: live" in run_in(earlier, node, "init").err
     assert "render.yaml" not in run_in(earlier, node, "deploy", "--plan").err
     for name in ("fresh", "earlier"):

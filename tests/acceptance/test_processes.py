@@ -247,8 +247,9 @@ def test_separate_apps_of_an_earlier_version_keep_their_secrets(node, shop):
         run(node, "deploy", "--manifest", write(shop, {"old.yaml": text}) / "old.yaml")
     keys = [state_of(node, app)["KEY"] for app in names(node)]
     assert "shop-worker is a separate app" in run(node, "deploy", shop)
-    run(node, "deploy", shop, "--process", "worker")
-    assert "main_app" not in shown(node, "shop-worker")
+    for _ in range(2):
+        run(node, "deploy", shop, "--process", "worker")
+        assert "main_app" not in shown(node, "shop-worker")
 
     run(node, "init", shop)
     write(shop, {"version": "two"})
@@ -283,12 +284,11 @@ def test_a_worker_becomes_a_process_only_with_its_volume(node, shop):
 
 
 @pytest.mark.nightly
-def test_an_older_command_does_not_stop_a_process_but_a_changed_procfile_does(node, shop):
+def test_a_changed_procfile_stops_a_process(node, shop):
     older = with_project(f"# detection rules 5\nname: shop\ncommand: {WEB}\n", shop)
     write(shop, {"Procfile": PROCFILE, "old.yaml": older})
     run(node, "deploy", "--manifest", shop / "old.yaml")
     run(node, "deploy", shop, "--process", "worker")
-    assert "would leave shop without its processes" in run(node, "deploy", "--manifest", shop / "old.yaml", status=1)
     assert "shop-worker is stopped" in run(node, "deploy", write(shop, {"Procfile": f"web: {WEB}\n"}))
 
 

@@ -125,17 +125,15 @@ def test_an_app_in_the_mesh_and_its_site_are_removed_separately(world, tmp_path:
     assert node.run("apps", "remove", "both", "--provider", "vercel").status == 0
 
 
-def test_a_site_keeps_the_detection_rules_of_its_first_deploy(world, tmp_path: Path) -> None:
+def test_a_site_is_detected_anew_at_each_deploy(world, tmp_path: Path) -> None:
     node, double = world[0], world[1]["vercel"]
     blueprint = "services: [{type: web, runtime: static, staticPublishPath: out}]"
     files = {"index.html": "top", "out/index.html": "published", "render.yaml": blueprint}
     earlier = write(tmp_path / "earlier", files | {"old.yaml": "name: earlier\nruntime: static"})
     publish(node, f"{earlier}/old.yaml", "vercel")
-    for folder, expected in ((earlier, "top"), (write(tmp_path / "fresh", files), "published")):
-        name = Path(folder).name
-        for flags in (["--name", name], []):
-            assert fetch(double.cloud, publish(node, folder, "vercel", *flags)) == (200, expected)
-        assert node.run("apps", "remove", name, "--provider", "vercel").status == 0
+    for flags in (["--name", "earlier"], []):
+        assert fetch(double.cloud, publish(node, earlier, "vercel", *flags)) == (200, "published")
+    assert node.run("apps", "remove", "earlier", "--provider", "vercel").status == 0
 
 
 @pytest.mark.nightly

@@ -14,14 +14,16 @@ from daemon.apps.detection.config_files import parse_yaml
 from daemon.apps.detection.container_app import PROCESS_APP, Source
 from daemon.apps.detection.detect import chooses_postgres, detect, wanting
 from daemon.apps.detection.env_example import example_paths, find_lacking, given_by, lacking_warnings, takes_variables
-from daemon.apps.detection.findings import findings_of
+from daemon.apps.detection.existing_app import app_names, group_of, source_of
+from daemon.apps.detection.findings import findings_of, has_never_run
 from daemon.apps.detection.image_app import detect_image
-from daemon.apps.detection.rules import app_names, group_of, has_never_run, newest_rules, rules_of, source_of
 from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.source.deployed_app import stored_variables
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_app
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.apps import app_document
+from daemon.deploys.views.settings import removed_settings, setting_documents
 from daemon.documents.apps import App
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import strings_of
@@ -35,16 +37,15 @@ COUNT_S = 30.0
 async def detect_app(call: Call) -> Detection:
     request = await json_of(call, DETECT)
     name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
-    visible = {call.principal.app, *call.principal.processes} & state.apps.keys() if call.principal.app else state.apps
-    existing = next((one for one in app_names(request["folder"], name, process) if one in visible), "")
-    newest = newest_rules(state.mesh.feature_level if state.mesh else None)
     if (image := request.get("image")) is not None:
-        return detect_image(image, name, newest)
-    app = app_document(call.services, existing) if existing else None
-    is_own = existing == next(iter(app_names(request["folder"], name, process)), "")  # and not the main app
+        return detect_image(image, name)
+    visible = {call.principal.app, *call.principal.processes} & state.apps.keys() if call.principal.app else state.apps
+    names = app_names(request["folder"], name, process)
+    deployed = {one: _deployed(call, one) for one in names if one in visible}
+    app = deployed.get(names[0]) if names else None
+    main = deployed.get(names[1]) if len(names) > 1 else None
     paths, texts = [*request["files"], *_listed(request.get("listing") or "")], strings_of(request, "texts")
-    main = next((one for one in app_names(request["folder"], name, process)[1:] if one in visible), "")
-    main_app = (app_document(call.services, main) if main else None) if process else app
+    own_secrets = app_secrets_of(call.services).read(app["name"]) if app else ()
     work = partial(
         detect,
         request["folder"],
@@ -52,14 +53,12 @@ async def detect_app(call: Call) -> Detection:
         texts,
         name=name,
         process=process,
-        rules=rules_of(app, newest),
-        secrets=request.get("secrets") or (),
-        stored=stored_settings(app if is_own else None),
-        newest_rules=newest,
-        group=group_of(app if is_own else None, main_app, process, newest),
+        secrets=[*(request.get("secrets") or ()), *own_secrets, *stored_variables(app)],
+        stored=stored_settings(app),
+        group=group_of(app, main if process else app, process),
         database=request.get("database") is not False,
-        source=_source(request.get("source"), request.get("dockerfile") or "", app if is_own else None),
-        findings=findings_of(app if is_own else None),
+        source=_source(request.get("source"), request.get("dockerfile") or "", app),
+        findings=findings_of(app, main),
     )
     if entry := request.get("entry"):
         if request.get("source") == "dockerfile" or request.get("dockerfile"):
@@ -74,20 +73,27 @@ async def detect_app(call: Call) -> Detection:
         return found
     if wanted := [path for path in examples if path not in texts]:
         return wanting(wanted)
-    keys = {**parse_yaml(found["manifest"] or "", "app.yaml"), **stored_settings(app if is_own else None)}
+    keys = {**parse_yaml(found["manifest"] or "", "app.yaml"), **stored_settings(app)}
     given = {*(request.get("secrets") or ()), *app_secrets_of(call.services).read(found["name"]), *given_by(keys)}
     lacking = await trio.to_thread.run_sync(find_lacking, {path: texts[path] for path in examples}, given)
     found["warnings"] += lacking_warnings(lacking, found["name"]) if takes_variables(keys) else []
     return found
 
 
+def _deployed(call: Call, name: str) -> App:
+    app, state = app_document(call.services, name), call.services.ledger.state
+    app["settings"] = setting_documents(state, name, call.principal)
+    app["removed_settings"] = removed_settings(state, name)
+    return app
+
+
 def _source(kind: str | None, dockerfile: str, app: App | None) -> Source:
-    """Read the fields that choose between a process app and a container. Without them, a detected app keeps its own."""
+    """Read the fields that choose between a process app and a container. Without them, a deployed app keeps its own."""
     if kind not in (None, "app", "dockerfile") or (kind == "app" and dockerfile):
         raise UsageError("field 'source' must be app or dockerfile", why="field 'dockerfile' implies the second")
     if kind == "dockerfile" or dockerfile:
         return Source("dockerfile", dockerfile)
-    return PROCESS_APP if kind else source_of(app if app and app["detection"] else None)
+    return PROCESS_APP if kind else source_of(app)
 
 
 async def check_postgres(call: Call) -> PostgresEligibility:

@@ -14,7 +14,7 @@ from daemon.apps.detection.django_settings import VARIABLE as DJANGO_SETTINGS
 from daemon.apps.detection.first_tables import FIRST_TABLES
 from daemon.apps.detection.languages import COMMANDS
 from daemon.apps.detection.manifest_text import ordered, shown, yaml_of
-from daemon.apps.detection.project import RULES, Draft, Project, Value
+from daemon.apps.detection.project import Draft, Project, Value
 from daemon.apps.detection.script_steps import leaf_steps
 from daemon.apps.detection.shell_lines import api_command
 from daemon.apps.detection.versions import choose_version, names_version
@@ -84,7 +84,7 @@ def _table_warnings(project: Project, manifest: dict[str, Any], path: str, varia
     if string(manifest.get("kind")) == "worker" or string(manifest.get("database")).lower() not in ("true", ""):
         return []  # the database may be another app's
     try:
-        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), variables, {}), RULES)
+        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), variables, {}))
     except UsageError as error:
         if not error.stable_code.startswith("detect."):
             raise
@@ -119,7 +119,7 @@ def _version_lines(folders: list[Project], manifest: dict[str, Any], languages: 
     versions: dict[str, str] = {}
     for language in languages:
         if language not in chosen:
-            choose_version(folders, draft := Draft("", False, RULES), language, {})
+            choose_version(folders, draft := Draft("", False), language, {})
             versions |= draft.pairs("versions") if names_version(draft) else {}
     return f"`versions: {shown(versions)}`" if versions else ""
 
@@ -127,7 +127,7 @@ def _version_lines(folders: list[Project], manifest: dict[str, Any], languages: 
 def _platform_lines(project: Project, manifest: dict[str, Any], file: str, variables: Collection[str]) -> str:
     """Give the keys and variables that detection takes from a file, and that the manifest does not have."""
     try:
-        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), (), {}), RULES)
+        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), (), {}))
     except UsageError as error:
         if error.stable_code != "detect.unknown":
             raise

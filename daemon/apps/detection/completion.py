@@ -28,7 +28,7 @@ from daemon.apps.detection.migrations import connect_database
 from daemon.apps.detection.named_runtimes import add_named_runtimes
 from daemon.apps.detection.part_builds import add_library_database, add_parts
 from daemon.apps.detection.platform_settings import give_database_parts, read_platform_variables
-from daemon.apps.detection.project import OBSERVING_RULES, Draft, Project
+from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import workspace_members
 from daemon.apps.detection.service import Service, apply_commands, apply_health_path, apply_postdeploy, apply_variables
 from daemon.apps.detection.sources import read_sources
@@ -40,7 +40,7 @@ BUILD_MIGRATES = "the build's migration does not reach a database on a volume, b
 
 
 def complete(project: Project, inner: Project, draft: Draft, service: Service, given: Given, *, migrates: bool) -> None:
-    """Apply the current rules to a draft that has its language's keys and its name.
+    """Complete a draft that has its language's keys and its name.
 
     Args:
         inner: The app's folder in the project.
@@ -48,10 +48,9 @@ def complete(project: Project, inner: Project, draft: Draft, service: Service, g
     """
     secrets = given.secrets
     give_database_parts(draft, service, secrets)
-    if draft.rules >= OBSERVING_RULES:
-        add_library_database(project, draft)
-        add_runtime_database(inner, draft)
-        offer_database_servers(inner, draft, service, given, is_main=migrates)
+    add_library_database(project, draft)
+    add_runtime_database(inner, draft)
+    offer_database_servers(inner, draft, service, given, is_main=migrates)
     for key in COMMAND_KEYS:
         draft.rewrite(key, without_runner)
     if draft.language == "go" and draft.given_command and service.build is None:
@@ -60,14 +59,13 @@ def complete(project: Project, inner: Project, draft: Draft, service: Service, g
         _move_migrations(inner, draft)
     _start_in_project(project, inner, draft)
     apply_commands(draft, service)
-    if draft.rules >= OBSERVING_RULES and "runtime" not in draft.choices:
+    if "runtime" not in draft.choices:
         use_server_settings(project, inner, draft, secrets)
         generate_signing_keys(inner, draft)
         generate_library_keys(inner, draft, secrets)
     if migrates:
         apply_postdeploy(draft, service)
-    if draft.rules >= OBSERVING_RULES:
-        connect_database(project, inner, draft, service, secrets, migrates=migrates)
+    connect_database(project, inner, draft, service, secrets, migrates=migrates)
     if migrates:
         _add_migration(inner, draft)
     elif not service.release:
@@ -76,9 +74,9 @@ def complete(project: Project, inner: Project, draft: Draft, service: Service, g
     installed = project.within(posixpath.dirname(draft.text("install")) or ".")
     for key in COMMAND_KEYS:
         draft.rewrite(key, lambda command: node_app.with_available_tools(installed, command))
-    parts = add_parts(project, inner, draft, service) if draft.rules >= OBSERVING_RULES else []
-    add_setup(draft, inner.prefix.rstrip("/") or ".")
-    if draft.rules >= OBSERVING_RULES and draft.language == "nodejs":
+    parts = add_parts(project, inner, draft, service)
+    _add_setup(draft, inner.prefix.rstrip("/") or ".")
+    if draft.language == "nodejs":
         add_env_files(project, draft)
     if "runtime" not in draft.choices:
         sources = read_sources(inner, draft.language)
@@ -88,8 +86,7 @@ def complete(project: Project, inner: Project, draft: Draft, service: Service, g
             draft.reserve("512Mi", f"the platform of {service.file} gives an app as much")
         if draft.front:
             add_front_server(project, inner, draft, secrets)
-        if draft.rules >= OBSERVING_RULES:
-            give_own_url(project, inner, draft, [*secrets, *service.missing])
+        give_own_url(project, inner, draft, [*secrets, *service.missing])
     apply_variables(draft, service, secrets)
     if service.is_worker or service.is_private:
         draft.choices.pop("sticky", None)
@@ -108,12 +105,11 @@ def _choose_runtimes(project: Project, inner: Project, parts: list[Project], dra
         if language in (draft.language, service.language) or others or sign.search(commands):
             own = others[-1] if others and language != draft.language else inner
             choose_version([own, *[project] * (own is not project)], draft, language, service.versions, others)
-    if draft.rules >= OBSERVING_RULES:
-        add_named_runtimes(project, [inner, *parts], draft)
-        add_driver_build(draft)
+    add_named_runtimes(project, [inner, *parts], draft)
+    add_driver_build(draft)
 
 
-def add_setup(draft: Draft, folder: str = ".") -> None:
+def _add_setup(draft: Draft, folder: str = ".") -> None:
     """Start the build with the commands that install what `install:` does not, and name the packages left out."""
     for command, reason in draft.setup:
         step = str(command) if folder == "." else f"({joined([Step(folder, str(command))])})"
@@ -203,7 +199,7 @@ def _migrates(inner: Project, draft: Draft, *keys: str) -> bool:
 
 def _allow_slow_start(inner: Project, draft: Draft) -> None:
     is_left_to_app = draft.has_database and not draft.ignores_database and "release_command" not in draft.choices
-    if draft.rules >= OBSERVING_RULES and is_left_to_app and _migrates(inner, draft, "command"):
+    if is_left_to_app and _migrates(inner, draft, "command"):
         draft.choose("rollout", {"deadline": f"{SLOW_START_S // 60}m"}, "the app may migrate before it listens")
 
 

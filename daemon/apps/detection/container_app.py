@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Literal, NamedTuple
 
 from daemon.apps.detection.manifest_text import Written
-from daemon.apps.detection.project import CONTAINER_RULES, Draft, Project, Value, inner_folder
+from daemon.apps.detection.project import Draft, Project, Value, inner_folder
 from daemon.apps.detection.service import Service, apply_variables, prepare
 from mesh.errors import UsageError
 
@@ -43,9 +43,9 @@ class ComposeFound(UsageError):
         )
 
 
-def container_draft(project: Project, service: Service, source: Source, database: bool, rules: int) -> Draft:
+def container_draft(project: Project, service: Service, source: Source, database: bool) -> Draft:
     """Choose the image or the Dockerfile, and the keys that the service of render.yaml gives, if there is one."""
-    draft = Draft("", database, rules)
+    draft = Draft("", database)
     named = "" if source.kind == "deployed" and service.file else source.dockerfile
     if service.image and not named and source.kind != "dockerfile":
         draft.summary = f"the image of {service.file}"
@@ -100,16 +100,14 @@ def complete_container(draft: Draft, service: Service, secrets: Collection[str],
             draft.choose("database", Written("{engine: postgres}"), f"{draft.choices['database'].reason}; {why}")
 
 
-def with_container_hint(error: UsageError, project: Project, newest_rules: int) -> UsageError:
+def with_container_hint(error: UsageError, project: Project) -> UsageError:
     """Add the other ways to deploy a project to the error that explains why it is no process app."""
     flags = [
         f"{file} with {flag}"
         for flag, files in (("--compose", COMPOSE_FILES), ("--dockerfile", DOCKERFILES))
         if (file := project.first(*files))
     ]
-    if flags and newest_rules < CONTAINER_RULES:
-        more = f"upgrade every node, and deploy {' or '.join(flags)}"
-    elif flags:
+    if flags:
         more = f"deploy {' or '.join(flags)}"
     elif error.stable_code == "detect.unknown":
         more = "add a Dockerfile, or deploy a published image with `freecloud deploy --image REF`"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from daemon.apps.detection.manifest_text import Written
-from daemon.apps.detection.project import ENGINE_RULES, Draft, Project
+from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.sources import read_sources
 
 NOTIFY, SEARCH, VECTORS, TRIGGERS = "LISTEN and NOTIFY", "full-text search", "pgvector", "statement-level triggers"
@@ -46,7 +46,7 @@ DJANGO_SEARCH = "django.contrib.postgres.search"
 
 def choose_engine(project: Project, draft: Draft, obstacle: str) -> None:
     """Replace `database: true` if the app needs PostgreSQL. With an obstacle to that, only warn."""
-    if draft.rules < ENGINE_RULES or "database" not in draft.choices or draft.ignores_database:
+    if "database" not in draft.choices or draft.ignores_database:
         return
     needs = {name: feature for name, feature in NEEDS.get(draft.language, {}).items() if name in draft.dependencies}
     if draft.language == "python" and any(DJANGO_SEARCH in text for text in read_sources(project, "python").values()):

@@ -84,7 +84,7 @@ def offer_database_servers(inner: Project, draft: Draft, service: Service, given
     inner.need(schemas)
     for key in DRIVERS:
         schema = next((path for path in schemas if re.search(rf'provider\s*=\s*"{key}"', inner.text(path))), "")
-        sign = schema or draft.driver(DRIVERS[key], ())
+        sign = schema or draft.driver(DRIVERS[key])
         choice = given.stored.get(key, "")
         if choice not in (None, "false") and (sign or choice):
             inner.need(paths := [*schemas, *configs[:CONFIGS_MAX]])
@@ -113,7 +113,7 @@ def _add_redis_variables(inner: Project, draft: Draft, given: Given) -> None:
 
 def add_driver_build(draft: Draft) -> None:
     """Add what mysqlclient is compiled with. Only a Python from conda-forge finds the library when the app runs."""
-    if draft.language == "python" and draft.driver(_COMPILED_DRIVERS, ()):
+    if draft.language == "python" and draft.driver(_COMPILED_DRIVERS):
         wanted = draft.pairs("versions").get("python", "*")
         if python := next((version for version in _PYTHONS if overlaps(version, wanted)), ""):
             draft.remove("versions", "python")
@@ -217,4 +217,4 @@ def _driver(draft: Draft, text: str, example: str) -> str:
     if draft.language != "python" or not re.search(r"(?i)sqlalchemy|sqlmodel", text) or "mysql://" in text:
         return ""  # code with that scheme may replace it
     drivers = _ASYNC_SQLALCHEMY if "create_async_engine" in text else _SQLALCHEMY
-    return drivers.get(draft.driver(drivers, ()), "")
+    return drivers.get(draft.driver(drivers), "")

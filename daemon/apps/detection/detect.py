@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from daemon.apps.detection import app_json, render_yaml
-from daemon.apps.detection.completion import add_setup, complete, migrate_volume
+from daemon.apps.detection.completion import complete, migrate_volume
 from daemon.apps.detection.container_app import (
     AUTO,
     COMPOSE_FILES,
@@ -24,30 +24,26 @@ from daemon.apps.detection.database_engine import choose_engine
 from daemon.apps.detection.database_servers import Given
 from daemon.apps.detection.entry_points import LONE_FILES, SeveralEntries
 from daemon.apps.detection.file_database import example_files
-from daemon.apps.detection.findings import NO_FINDINGS, AppFindings, apply_findings
+from daemon.apps.detection.findings import NO_FINDINGS, AppFindings, apply_findings, other_data
 from daemon.apps.detection.languages import MORE_MARKERS
 from daemon.apps.detection.layout import find_app
-from daemon.apps.detection.manifest_text import manifest_text, ordered, shown
+from daemon.apps.detection.manifest_text import Written, manifest_text, ordered, shown
 from daemon.apps.detection.parts import has_parts
 from daemon.apps.detection.processes import add_processes, join_main_app, may_be_process, offer_redis
 from daemon.apps.detection.procfile import parse_procfile
 from daemon.apps.detection.project import (
-    CONTAINER_RULES,
     INDEX_FILES,
     MARKERS,
-    OBSERVING_RULES,
     PROCFILES,
-    RULES,
     Draft,
     Project,
     TextsNeeded,
 )
 from daemon.apps.detection.service import Service
 from daemon.apps.detection.stored_settings import apply_stored
-from daemon.apps.detection.versions import names_version
-from daemon.apps.detection.volume_advice import Settings, local_data_warnings
+from daemon.apps.detection.volume_advice import Settings, local_data_warnings, start_folder
 from daemon.documents.detection import Detection
-from mesh.errors import UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 from scheduler.manifest.manifest import DEFAULT_PORT, INFERRED, process_app
 
 NAME_LENGTH_MAX = 40
@@ -69,6 +65,7 @@ class Request(NamedTuple):
     source: Source = AUTO
     group: Collection[str] | None = None
     local: Collection[str] = ()
+    findings: AppFindings = NO_FINDINGS
 
 
 def detect(
@@ -80,8 +77,6 @@ def detect(
     process: str = "",
     database: bool = True,
     arguments: Sequence[str] | None = (),
-    rules: int = RULES,
-    newest_rules: int = RULES,
     secrets: Collection[str] = (),
     local: Collection[str] = (),
     stored: Mapping[str, str | None] | None = None,
@@ -101,8 +96,6 @@ def detect(
         database: Whether to add `database:` for an app that seems to use PostgreSQL.
         arguments: What a suggested `freecloud deploy` must repeat, such as `--env-file`. None if the manifest will
             be saved as app.yaml, which rules out `--process`.
-        rules: The version of the rules to apply.
-        newest_rules: The highest version that the mesh supports. A warning gives the keys that it would change.
         secrets: The names of the app's own secrets, which no warning needs to ask for.
         local: Those of them that are empty or name a server on localhost.
         stored: The app's stored settings, with None for a removed key. A saved manifest must not undo them.
@@ -115,12 +108,12 @@ def detect(
         ComposeFound: The project is to be deployed from its compose file.
         UsageError: A file has a mistake, or nothing shows how to start the app.
     """
-    project = Project(paths, texts)
+    stored = stored or {}
     request = Request(
-        folder, name, process, database, arguments, secrets, stored or {}, postgres_obstacle, source, group, local
+        folder, name, process, database, arguments, secrets, stored, postgres_obstacle, source, group, local, findings
     )
     try:
-        draft = _draft_of_source(project, request, source, rules, newest_rules)
+        draft = _draft_without_new_database(Project(paths, texts), request)
     except TextsNeeded as needed:
         return wanting(needed.paths)
     apply_findings(draft, findings, is_saved=arguments is None)
@@ -129,21 +122,32 @@ def detect(
     return as_detection(draft)
 
 
-def _draft_of_source(project: Project, request: Request, source: Source, rules: int, newest_rules: int) -> Draft:
-    """Draft a process app if there is one, and otherwise a container, unless `source` decides."""
+def _draft_without_new_database(project: Project, request: Request) -> Draft:
+    """Draft the app, but give no database to a deployed one that would then leave its data behind."""
+    draft = _draft_of_source(project, request)
+    if "database" in draft.choices and (why := other_data(request.findings, request.secrets)):
+        draft = _draft_of_source(project, request._replace(database=False))
+        if "DATABASE_URL" not in request.secrets:
+            name = draft.text("name")
+            how = f"to give it an empty one, run `freecloud apps set {name} database=true`"
+            draft.warnings.append(f"{name} gets no database, because {why}; {how}")
+    return draft
+
+
+def _draft_of_source(project: Project, request: Request) -> Draft:
+    """Draft a process app if there is one, and otherwise a container, unless its source decides."""
+    source = request.source
     if source.kind in ("dockerfile", "deployed"):
-        if newest_rules < CONTAINER_RULES:
-            raise UpgradeNeeded("this mesh cannot run containers", hint="upgrade every node")
-        return _make_container_draft(project, request, source, newest_rules)
+        return _make_container_draft(project, request, source)
     project.need(path for path in MARKERS if path not in INDEX_FILES)
-    may_fall_back = source.kind == "auto" and rules >= CONTAINER_RULES
+    may_fall_back = source.kind == "auto"
     compose = project.first(*COMPOSE_FILES)
     # `init` has manifests to start from for more languages, but saves the Dockerfile if a deploy would use that.
     is_saved = request.arguments is None and may_fall_back and project.first(*DOCKERFILES) and not compose
     try:
         if is_saved:
-            make_draft(project, request._replace(arguments=()), rules)
-        return _draft_by_rules(project, request, rules, newest_rules)
+            make_draft(project, request._replace(arguments=()))
+        return make_draft(project, request)
     except SeveralEntries:
         raise
     except UsageError as error:
@@ -151,18 +155,18 @@ def _draft_of_source(project: Project, request: Request, source: Source, rules: 
         if may_fall_back and (error.stable_code == "detect.unknown" or is_other_process):
             if compose and not request.process:
                 raise ComposeFound(compose) from error
-            blueprint = render_yaml.Blueprint(project, rules, containers=True)
+            blueprint = render_yaml.Blueprint(project, containers=True)
             has_dockerfile = project.first(*DOCKERFILES) and not request.process
             if has_dockerfile or blueprint.is_container(request.process or next(iter(blueprint.apps), "")):
-                return _make_container_draft(project, request, source, rules)
+                return _make_container_draft(project, request, source)
         if not error.stable_code.startswith("detect."):
             raise
-        raise with_container_hint(error, project, newest_rules) from error
+        raise with_container_hint(error, project) from error
 
 
-def _make_container_draft(project: Project, request: Request, source: Source, rules: int) -> Draft:
+def _make_container_draft(project: Project, request: Request, source: Source) -> Draft:
     """Choose every key of a container. Only render.yaml can give it further settings or process types."""
-    blueprint, name = render_yaml.Blueprint(project, rules, containers=True), request.name
+    blueprint, name = render_yaml.Blueprint(project, containers=True), request.name
     main = next(iter(blueprint.apps), "")
     chosen = request.process or main
     is_service = blueprint.is_container(chosen)
@@ -170,7 +174,7 @@ def _make_container_draft(project: Project, request: Request, source: Source, ru
         why = "only a service of render.yaml with `runtime: docker` or `runtime: image` is a container"
         raise UsageError(f"no container {request.process!r} to deploy", why=why)
     service = blueprint.service(chosen) if is_service else Service()
-    draft = container_draft(project, service, source, request.database, rules)
+    draft = container_draft(project, service, source, request.database)
     _choose_name(draft, request, chosen if chosen != main else "")
     _choose_kind(draft, service, chosen)
     owner = blueprint.first_user(service.database) if service.database else main
@@ -187,6 +191,8 @@ def _make_container_draft(project: Project, request: Request, source: Source, ru
 def _choose_name(draft: Draft, request: Request, suffix: str) -> None:
     if request.name:
         draft.choose("name", check_name(request.name), "as requested")
+    elif request.process and request.findings.name == name_from(request.folder, request.process):
+        draft.choose("name", request.findings.name, "from the folder's name")  # even if it has become the main type
     else:
         draft.choose("name", name_from(request.folder, suffix), "from the folder's name")
 
@@ -210,7 +216,7 @@ def _name_app_in_warnings(draft: Draft) -> None:
 def as_detection(draft: Draft) -> Detection:
     comments = [*[INFERRED] * draft.is_migration_inferred, *draft.comments]
     found: Detection = {
-        "manifest": manifest_text(draft.choices, draft.rules) + "".join(f"{line}\n" for line in comments),
+        "manifest": manifest_text(draft.choices) + "".join(f"{line}\n" for line in comments),
         "name": draft.text("name"),
         "main_app": draft.main_app,
         "processes": draft.processes,
@@ -261,52 +267,49 @@ def name_from(folder: str, suffix: str = "") -> str:
     return start + end
 
 
-def _check_is_project(project: Project, request: Request, rules: int) -> None:
-    if rules >= OBSERVING_RULES and (request.source.entry or project.first(*LONE_FILES) or has_parts(project.paths)):
+def _check_is_project(project: Project, request: Request) -> None:
+    if request.source.entry or project.first(*LONE_FILES) or has_parts(project.paths):
         return
-    if not project.first(*MARKERS, *(MORE_MARKERS if rules > 1 else ())):
+    if not project.first(*MARKERS, *MORE_MARKERS):
         raise UsageError(
             "found no app to deploy",
             why="the folder has no app.yaml, Procfile, render.yaml, requirements.txt, pyproject.toml, package.json, "
-            "go.mod or index.html"
-            if rules > 1
-            else "the folder has no app.yaml, Procfile, requirements.txt, pyproject.toml, package.json or index.html",
+            "go.mod or index.html",
             hint="run the command in your app's folder, or write an app.yaml with `name:` and `command:`",
             code="detect.unknown",
         )
 
 
-def make_draft(project: Project, request: Request, rules: int) -> Draft:
-    """Choose every key by one version of the rules."""
+def make_draft(project: Project, request: Request) -> Draft:
+    """Choose every key of a process app."""
     folder, name, process = request.folder, request.name, request.process
-    _check_is_project(project, request, rules)
+    _check_is_project(project, request)
     procfile = project.first(*PROCFILES)
     entries = parse_procfile(project.text(procfile), procfile) if procfile else {}
     commands = {kind: entry.command for kind, entry in entries.items()}
-    blueprint = render_yaml.Blueprint(project if rules > 1 else Project((), {}), rules)
+    blueprint = render_yaml.Blueprint(project)
     files = dict.fromkeys(commands, procfile) | dict.fromkeys(blueprint.apps, blueprint.file)
     files.pop("release", None)
     main = next((kind for kind in ("web", "worker", *files) if kind in files), "")
     if process and process not in files:
         known = f"{' with '.join(dict.fromkeys(files.values()))} has {', '.join(files)}"
         raise UsageError(f"no process type {process!r} to deploy", why=known if files else "no Procfile defines it")
+    if process in commands and not name and commands[process] == request.findings.main_command:
+        main = process  # the main app runs it, so it needs no second app
     chosen = process or main
-    service = _service(project, blueprint, chosen, rules)
+    service = _service(project, blueprint, chosen)
     if chosen in commands and not service.command and service.language != "static":
         service.command, service.command_place = commands[chosen], f"{chosen} in {procfile}"
     service.is_worker = service.is_worker or (chosen not in ("", "web") and chosen not in blueprint.apps)
-    draft, inner = find_app(project, service, request.source, request.database, rules, request.arguments is None)
+    draft, inner = find_app(project, service, request.source, request.database, request.arguments is None)
     draft.processes = sorted(files, key=lambda kind: kind != main)
     _choose_name(draft, request, chosen if chosen != main else "")
     _choose_kind(draft, service, chosen)
     if chosen == main and "release" in commands and service.language != "static":
         draft.choose("release_command", draft.way_up + commands["release"], f"release in {procfile}")
     owner = blueprint.first_user(service.database) if service.database else main  # of the database
-    if rules > 1:
-        given = Given(request.secrets, request.local, request.stored, request.arguments is None)
-        complete(project, inner, draft, service, given, migrates=chosen in (main, owner))
-    else:
-        add_setup(draft)
+    given = Given(request.secrets, request.local, request.stored, request.arguments is None)
+    complete(project, inner, draft, service, given, migrates=chosen in (main, owner))
     if chosen in (main, owner):
         choose_engine(inner, draft, request.postgres_obstacle)
     if chosen != main:
@@ -315,6 +318,7 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
     else:
         _add_other_processes(project, draft, request, {kind: file for kind, file in files.items() if kind != chosen})
     if "runtime" not in draft.choices:
+        _keep_volumes(draft, request)
         _check_local_data(project, inner, draft, request)
     _name_app_in_warnings(draft)
     return draft
@@ -328,8 +332,8 @@ def _add_other_processes(project: Project, draft: Draft, request: Request, files
         own = [kind for kind in files if may_be_process(kind)]
 
         def draft_of(kind: str) -> Draft:
-            other = request._replace(process=kind, name=process_app(draft.text("name"), kind))
-            return make_draft(project, other, draft.rules)
+            other = request._replace(process=kind, name=process_app(draft.text("name"), kind), findings=NO_FINDINGS)
+            return make_draft(project, other)
 
         add_processes(draft, project.first(*PROCFILES), own, request.group, draft_of, request.name, request.arguments)
         files = {kind: file for kind, file in files.items() if kind not in own}
@@ -347,63 +351,39 @@ def _choose_kind(draft: Draft, service: Service, process: str) -> None:
         )
 
 
+def _keep_volumes(draft: Draft, request: Request) -> None:
+    """Keep the volumes of a deployed process app, and the folder against which it resolves the paths of its data."""
+    volumes, command = request.findings.volumes, request.findings.command
+    if not (volumes and command):
+        return
+    if "volumes" not in (*draft.choices, *request.stored):
+        draft.choose("volumes", Written(volumes), "the deployed app has these volumes")
+    detected = draft.text("command")
+    if start_folder(detected) != start_folder(command) and not request.source.entry and "command" not in request.stored:
+        draft.choose("command", command, "the deployed app runs it")
+        draft.warnings.append(
+            "the app keeps its command, because the detected one starts in another folder and may miss the data on "
+            f"its volumes; to use it, run `freecloud apps set NAME {shlex.quote(f'command={detected}')}`"
+        )
+
+
 def _check_local_data(project: Project, inner: Project, draft: Draft, request: Request) -> None:
     """Warn of data that no volume keeps, and migrate a database that is on one."""
     keys = {key: "true" if value is True else value for key, (value, _) in draft.choices.items()}
     secrets = [*request.secrets, *["DATABASE_URL"] * (not request.database)]
     settings = Settings(keys, request.stored, secrets)
     settings.has_database &= not draft.ignores_database
-    if draft.rules >= OBSERVING_RULES and not settings.has_database:  # the deploy offers the example's values
+    if not settings.has_database:  # the deploy offers the example's values
         settings.variables = {**example_files(inner), **settings.variables}
     if settings.volumes and not settings.has_database:
         migrate_volume(project, draft)
     file = "app.yaml" if request.arguments is None else ""
-    offers = draft.comments if draft.rules >= OBSERVING_RULES else None
-    draft.warnings += local_data_warnings(project, inner, draft.language, settings, file, offers)
+    draft.warnings += local_data_warnings(project, inner, draft.language, settings, file, draft.comments)
 
 
-def _draft_by_rules(project: Project, request: Request, rules: int, newest_rules: int) -> Draft:
-    """Apply a version of the rules. For an earlier one, tell the user what the current one would change."""
-    if rules == RULES:
-        return make_draft(project, request, rules)
-    problem = newer = None
-    may_opt_in = newest_rules > rules
-    try:
-        newer = make_draft(project, request, newest_rules if may_opt_in else RULES)
-    except UsageError as error:
-        problem = error
-    try:
-        draft = make_draft(project, request, rules)
-    except UsageError as error:
-        if newer is None:
-            raise
-        hint = "to use the current detection rules, which recognize the project, run `freecloud init`"
-        hint = hint if may_opt_in else "upgrade every node to deploy this kind of project; " + error.hint
-        raise UsageError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
-    name = draft.text("name")
-    if newer is None:
-        assert problem is not None
-        draft.warnings.append(f"{name} keeps its earlier detection rules; the current ones stop at: {problem.what}")
-    elif lines := changed_lines(draft, newer):
-        how = f"{name} keeps the detection rules of its first deploy; to opt in to these settings, run `freecloud init`"
-        if not may_opt_in:
-            how = "the mesh is too old for these settings; to get them, upgrade every node and run `freecloud init`"
-        draft.warnings.append(f"{how}: {', '.join(f'`{line}`' for line in lines)}")
-    return draft
-
-
-def changed_lines(old: Draft, new: Draft) -> list[str]:
-    """List the lines of the new draft that differ from the old one, without versions that no file names."""
-    return [
-        f"{key}: {shown(value)}"
-        for key, (value, _) in ordered(new.choices)
-        if (key not in old.choices or old.choices[key].value != value) and (key != "versions" or names_version(new))
-    ]
-
-
-def _service(project: Project, blueprint: render_yaml.Blueprint, process: str, rules: int) -> Service:
+def _service(project: Project, blueprint: render_yaml.Blueprint, process: str) -> Service:
     """Return the settings that render.yaml, or else app.json, gives a process type."""
-    has_app_json = rules > 1 and app_json.has_settings(project)
+    has_app_json = app_json.has_settings(project)
     if process in blueprint.apps:
         service = blueprint.service(process)
         service.notes += [f"{app_json.FILE} is not used, because the project has {blueprint.file}"] * has_app_json

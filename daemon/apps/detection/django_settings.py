@@ -46,7 +46,7 @@ def use_server_settings(project: Project, inner: Project, draft: Draft, known: C
         draft.migration += f" --settings {module}"
         for key in ("build", "command", "release_command"):
             draft.rewrite(key, lambda text: re.sub(r"manage\.py \w+ --noinput", rf"\g<0> --settings {module}", text))
-    # Under the earlier rules, this migration did not reach the server's database.
+    # With these settings, the migration reaches the server's database.
     draft.is_migration_inferred = is_detected or "release_command" not in draft.choices
     if is_detected and "database" not in draft.choices:
         command = draft.choices.pop("release_command").value

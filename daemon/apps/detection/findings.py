@@ -2,44 +2,82 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
 from typing import TYPE_CHECKING, NamedTuple
 
 from daemon.apps.detection.first_tables import FIRST_TABLES
-from daemon.apps.detection.manifest_text import Written
-from daemon.apps.detection.project import OBSERVING_RULES, Draft
+from daemon.apps.detection.manifest_text import Written, yaml_of
+from daemon.apps.detection.project import Draft
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
+
+_POSTGRES = ("{engine: postgres}", "{engine: postgres,")
+_DATABASE_VARIABLE = re.compile(r"(\w+_)?(DB|DATABASE|PG|POSTGRES(QL)?)_?(HOST(NAME)?|UR[LI]|DSN|CONNECTION_STRING)")
+_SERVER_URL = re.compile(r"(?!sqlite|file)[\w+]+://")
 
 
 class AppFindings(NamedTuple):
     """Facts that the project's files do not show. An empty value is unknown."""
 
-    database: str = ""  # the value of that key, if the app is on the managed PostgreSQL
+    name: str = ""  # of the deployed app
+    database: str = ""  # the value of that key, unless it is a stored setting
     kind: str = ""
     port: int = 0
+    lacks_database: bool = False  # the app has run without that key
+    has_database_url: bool = False  # its `env` names a database server
+    volumes: str = ""  # the value of that key
+    command: str = ""  # the one that it runs, unless it is a container
+    main_command: str = ""  # that of the project's main app, if that is a worker
 
 
 NO_FINDINGS = AppFindings()
 
 
-def findings_of(app: App | None) -> AppFindings:
+def has_never_run(app: App) -> bool:
+    return app["state"] == "failed" and app["previous_stable"] is None and not app["healthy"]
+
+
+def findings_of(app: App | None, main: App | None = None) -> AppFindings:
+    """Collect the facts about an app. `main` is the project's main app, if a process type was asked for."""
     if app is None:
-        return NO_FINDINGS
-    settings = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] != "stored"}
-    database, extensions = settings.get("database", ""), settings.get("extensions", "")
-    if not database.startswith(("{engine: postgres}", "{engine: postgres,")):
-        database = ""
-    elif extensions:
+        is_worker = main is not None and main["kind"] == "worker"
+        return AppFindings(main_command=_settings(main).get("command", "")) if main and is_worker else NO_FINDINGS
+    settings = _settings(app)
+    unstored = {each["key"]: settings[each["key"]] for each in app["settings"] if each["origin"] != "stored"}
+    database, extensions = unstored.get("database", ""), unstored.get("extensions", "")
+    if database.startswith(_POSTGRES) and extensions:
         database = f"{database.removesuffix('}')}, extensions: [{extensions}]}}"
-    found = app.get("found")
-    return AppFindings(database, found["kind"] or "", found["port"] or 0) if found else AppFindings(database)
+    findings = AppFindings(app["name"], database)
+    if found := app.get("found"):
+        findings = findings._replace(kind=found["kind"] or "", port=found["port"] or 0)
+    if has_never_run(app):
+        return findings if database.startswith(_POSTGRES) else findings._replace(database="")
+    return findings._replace(
+        lacks_database=not app["database"] and "database" not in app["removed_settings"],
+        has_database_url=_SERVER_URL.match(settings.get("env.DATABASE_URL", "")) is not None,
+        volumes=settings.get("volumes", ""),
+        command="" if "container" in app else settings.get("command", ""),
+    )
+
+
+def _settings(app: App) -> dict[str, str]:
+    return {each["key"]: each["value"] or "" for each in app["settings"]}
+
+
+def other_data(findings: AppFindings, variables: Collection[str]) -> str:
+    """Say where a deployed app may have the data that a new, empty database would replace. Return "" if nowhere."""
+    if not findings.lacks_database:
+        return ""
+    names = ["DATABASE_URL"] if findings.has_database_url else sorted(filter(_DATABASE_VARIABLE.fullmatch, variables))
+    if names:
+        return f"it has its own {names[0]}"
+    return "its data may be on its volume" if findings.volumes else ""
 
 
 def apply_findings(draft: Draft, findings: AppFindings, *, is_saved: bool) -> None:
     """Change the keys that were guessed. A manifest that `is_saved` as app.yaml leaves nothing to the node."""
-    if draft.rules < OBSERVING_RULES:
-        return
     if is_saved and FIRST_TABLES in draft.comments:
         draft.comments.remove(FIRST_TABLES)
         command = draft.choices.pop("release_command").value
@@ -48,11 +86,21 @@ def apply_findings(draft: Draft, findings: AppFindings, *, is_saved: bool) -> No
         command, why = draft.choices["release_command"]
         draft.choose("release_command", command, f"{why}, on whichever database the app has")
     draft.is_migration_inferred &= not is_saved and "release_command" in draft.choices
-    if findings.database and "database" in draft.choices and draft.choices["database"].value is True:
-        why = f"{draft.choices['database'].reason}; its data is on the managed PostgreSQL"
-        draft.choose("database", Written(findings.database), why)
+    if findings.database and "runtime" not in draft.choices:
+        _keep_database(draft, findings.database)
     if is_saved and "command" in draft.choices and not {"image", "dockerfile"} & draft.choices.keys():
         _save_listening(draft, findings)
+
+
+def _keep_database(draft: Draft, database: str) -> None:
+    chosen = draft.choices.get("database")
+    if chosen is not None and database.startswith(_POSTGRES):
+        if chosen.value is True:
+            draft.choose("database", Written(database), f"{chosen.reason}; its data is on the managed PostgreSQL")
+        if draft.text("database").startswith(_POSTGRES):
+            return  # a new dependency may add an extension
+    if chosen is None or yaml_of(chosen.value) != database:
+        draft.choose("database", Written(database), "the deployed app has this database")
 
 
 def _save_listening(draft: Draft, findings: AppFindings) -> None:

@@ -37,7 +37,7 @@ def add_front_server(project: Project, inner: Project, draft: Draft, known: Coll
         inner: The API's folder.
         known: The names of the app's secrets.
     """
-    front, own = project.within(draft.front), Draft("", True, draft.rules)
+    front, own = project.within(draft.front), Draft("", True)
     if "root" in draft.choices:
         _add_site(front, inner, draft)
         return

@@ -5,22 +5,19 @@ from __future__ import annotations
 import hashlib
 
 from daemon.apps.detection.detect import as_detection, check_name, name_from
-from daemon.apps.detection.project import CONTAINER_RULES, Draft
+from daemon.apps.detection.project import Draft
 from daemon.documents.detection import Detection
-from mesh.errors import UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 from scheduler.images.reference import Reference, parse_reference
 
 
-def detect_image(image: str, name: str, rules: int) -> Detection:
+def detect_image(image: str, name: str) -> Detection:
     """Write the manifest. It ends with the comment that marks a manifest as detected, with the id of `image_id`.
 
     Args:
         name: The app's name, instead of the last part of the repository's.
-        rules: The highest version of the detection rules that the mesh supports.
     """
-    if rules < CONTAINER_RULES:
-        raise UpgradeNeeded("this mesh cannot run containers", hint="upgrade every node")
-    reference, draft = read_reference(image), Draft("", False, rules)
+    reference, draft = read_reference(image), Draft("", False)
     draft.summary = f"the image {image}"
     if name:
         draft.choose("name", check_name(name), "as requested")

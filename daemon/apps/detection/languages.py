@@ -16,7 +16,7 @@ from daemon.apps.detection.service import Service, prepare
 from mesh.errors import UsageError
 
 MORE_MARKERS = (*render_yaml.FILES, "go.mod", "Pipfile", *starters.LANGUAGES)
-"""The files besides MARKERS by which the current rules recognize a project."""
+"""The files besides MARKERS by which detection recognizes a project."""
 
 COMMANDS = {
     "nodejs": re.compile(r"(^|\s)(node|npm|npx|yarn|pnpm|next|nodemon|tsx)(\s|$)"),
@@ -39,9 +39,7 @@ class Language(NamedTuple):
     looked_for: str
 
 
-def by_language(
-    project: Project, service: Service, database: bool, rules: int, *, may_start: bool
-) -> tuple[Draft, Project]:
+def by_language(project: Project, service: Service, database: bool, *, may_start: bool) -> tuple[Draft, Project]:
     """Return the draft of the first language that can start the app, and the folder that its paths are relative to.
 
     Args:
@@ -49,14 +47,14 @@ def by_language(
     """
     inner = project.within(folder := _app_folder(project, service))
     command = service.command and joined([Step(service.folder, service.command)], folder)
-    empty = Draft(command, database, rules)
+    empty = Draft(command, database)
     if named := requirements_file(project, service.build or ()):
         empty.requirements = named.removeprefix(inner.prefix) if named.startswith(inner.prefix) else ""
     prepare(empty, service)
     languages = _languages(inner, empty, service, may_start)
     if service.language == "static":
         return _static_service(inner, empty, service, languages), inner
-    starter = inner.first(*starters.LANGUAGES) if rules > 1 else ""
+    starter = inner.first(*starters.LANGUAGES)
     advice = (
         f"for {starters.LANGUAGES[starter]}, run `freecloud init`, which writes an app.yaml to start from; "
         if starter
@@ -81,21 +79,20 @@ def _app_folder(project: Project, service: Service) -> str:
 
 def _languages(project: Project, draft: Draft, service: Service, may_start: bool) -> list[Language]:
     """List the languages whose files are present, the likeliest first."""
-    is_current, command = draft.rules > 1, draft.given_command
+    command = draft.given_command
     found = []
-    if file := draft.requirements or project.first(*(PACKAGE_FILES["python"] if is_current else PYTHON_FILES)):
+    if file := draft.requirements or project.first(*PACKAGE_FILES["python"]):
         found.append(Language("python", file, python_app.detect_python, python_app.LOOKED_FOR))
     if "package.json" in project.paths:
         found.append(Language("nodejs", "package.json", node_app.detect_node, node_app.LOOKED_FOR))
     preferred = "nodejs" if COMMANDS["nodejs"].search(command) else ""
-    if is_current:
-        preferred = preferred or ("python" if COMMANDS["python"].search(command) else "")
-        preferred = service.language if service.language in COMMANDS else preferred
-        if "go.mod" in project.paths:
-            found.insert(0, Language("go", "go.mod", go_app.detect_go, go_app.LOOKED_FOR))
-        if may_start and (file := project.first(*starters.LANGUAGES)) and "_config.yml" not in project.paths:
-            is_server = _STARTER_COMMAND.search(command) or project.first("config.ru", "artisan", "pom.xml")
-            found.insert(0 if is_server else len(found), Language("", file, starters.detect_starter, ""))
+    preferred = preferred or ("python" if COMMANDS["python"].search(command) else "")
+    preferred = service.language if service.language in COMMANDS else preferred
+    if "go.mod" in project.paths:
+        found.insert(0, Language("go", "go.mod", go_app.detect_go, go_app.LOOKED_FOR))
+    if may_start and (file := project.first(*starters.LANGUAGES)) and "_config.yml" not in project.paths:
+        is_server = _STARTER_COMMAND.search(command) or project.first("config.ru", "artisan", "pom.xml")
+        found.insert(0 if is_server else len(found), Language("", file, starters.detect_starter, ""))
     return sorted(found, key=lambda language: bool(preferred) and language.name != preferred)
 
 
@@ -148,7 +145,7 @@ def _site_or_server(project: Project, draft: Draft, index: str, advice: str) -> 
     """Serve the folder of the index page, unless that would publish a server's code or data."""
     root = index.rpartition("/")[0] or "."
     if private := private_file(project, root):
-        if server := plain_server(project, draft.may_add_database, draft.rules):
+        if server := plain_server(project, draft.may_add_database):
             return server
         keys = "`name:` and `runtime: static`" if root == "." else f"`name:`, `runtime: static` and `root: {root}`"
         raise UsageError(

@@ -22,7 +22,7 @@ from daemon.apps.detection.entry_points import (
 from daemon.apps.detection.languages import COMMANDS, PACKAGE_FILES, by_language
 from daemon.apps.detection.parts import BACK_FOLDER, FRONT_FOLDER, LISTS, Part, find_parts, script_text, top_part
 from daemon.apps.detection.procfile import parse_procfile
-from daemon.apps.detection.project import OBSERVING_RULES, PROCFILES, PYTHON_FILES, Draft, Project, inner_folder
+from daemon.apps.detection.project import PROCFILES, PYTHON_FILES, Draft, Project, inner_folder
 from daemon.apps.detection.server_files import OTHER_LANGUAGES
 from daemon.apps.detection.service import Service
 from mesh.errors import UsageError
@@ -51,22 +51,16 @@ class Search(NamedTuple):
     detect: Callable[[Service], Found]
 
 
-def find_app(project: Project, service: Service, source: Source, database: bool, rules: int, may_start: bool) -> Found:
+def find_app(project: Project, service: Service, source: Source, database: bool, may_start: bool) -> Found:
     """Apply `by_language` to the top folder, or to the part or the entry point that fits better.
 
     Raises:
         SeveralEntries: The user has to choose.
     """
-    search = Search(
-        project, service, source, lambda one: by_language(project, one, database, rules, may_start=may_start)
-    )
-    if rules < OBSERVING_RULES or service.build is not None or service.folder != "." or service.language:
+    search = Search(project, service, source, lambda one: by_language(project, one, database, may_start=may_start))
+    if service.build is not None or service.folder != "." or service.language:
         if source.entry:
-            why = (
-                f"{service.file} says how to start it"
-                if rules >= OBSERVING_RULES
-                else "it keeps earlier detection rules"
-            )
+            why = f"{service.file} says how to start it"
             raise UsageError("--entry does not apply to this app", why=why, hint="set `command` in app.yaml")
         return search.detect(service)
     if source.entry:
@@ -256,7 +250,7 @@ def _among(search: Search, candidates: Sequence[Part], parts: Sequence[Part]) ->
     front = _clearest([part for part in candidates if part.renders_pages], FRONT_FOLDER)
     api = _clearest([part for part in candidates if not part.renders_pages], BACK_FOLDER)
     if front and api and not search.service.is_worker and search.source.kind != "site":
-        node_app.detect_node(search.project.within(front.folder), own := Draft("", False, OBSERVING_RULES))
+        node_app.detect_node(search.project.within(front.folder), own := Draft("", False))
         if "command" in own.choices:
             draft, inner = _in_part(search, api.folder, api.language)
             draft.front = front.folder

@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 
-from daemon.apps.detection.project import OBSERVING_RULES, Choice, Value
+from daemon.apps.detection.project import Choice, Value
 
 ORDER = (
     "name", "kind", "image", "dockerfile", "port", "runtime", "versions", "packages", "install", "also_install",
@@ -22,6 +22,9 @@ SUGGESTIONS = {
     "bucket": "uploads  # S3 storage, with the AWS_* variables set",
     "secrets": "[API_KEY]  # set it with `freecloud secrets set API_KEY`",
 }
+
+RULES_COMMENT = "# detection rules 6"
+"""Part of the stored format: version 0.3.0 reads a detected manifest without it as that of its oldest rules."""
 
 _NOT_FOLLOWED = ("listen", "kind", "image", "dockerfile")
 _PLAIN = re.compile(r"(?!(?:null|true|false|yes|no|on|off)$)[a-z](?:[\w ./$&=@()'-]|:(?=\S))*(?<! )", re.I | re.ASCII)
@@ -42,13 +45,13 @@ def ordered(choices: Mapping[str, Choice]) -> list[tuple[str, Choice]]:
     return [(key, choices[key]) for key in ORDER if key in choices]
 
 
-def manifest_text(choices: Mapping[str, Choice], rules: int) -> str:
-    lines = ["# Deploy with `freecloud deploy`.", *[f"# detection rules {rules}"] * (rules > 1), ""]
-    if rules >= OBSERVING_RULES and "command" in choices and not any(key in choices for key in _NOT_FOLLOWED):
+def manifest_text(choices: Mapping[str, Choice]) -> str:
+    lines = ["# Deploy with `freecloud deploy`.", RULES_COMMENT, ""]
+    if "command" in choices and not any(key in choices for key in _NOT_FOLLOWED):
         choices = {**choices, "listen": Choice("auto", "if the app ignores $PORT, serve the port that it chooses")}
     for key, (value, reason) in ordered(choices):
         lines += [f"# {_escaped(reason)}", f"{key}: {yaml_of(value)}"]
-    if rules >= OBSERVING_RULES and ("install" in choices or "also_install" in choices):
+    if "install" in choices or "also_install" in choices:
         lines += ["# a node takes a newer Python or Node.js if a dependency needs one", "raise_versions: true"]
     unfit: tuple[str, ...] = ("domains", "health") if "kind" in choices else ()
     unfit += ("health", "database", "bucket", "secrets") if "runtime" in choices else ()

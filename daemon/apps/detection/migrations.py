@@ -56,8 +56,6 @@ def connect_database(
         known: The names of the variables that the app has besides those of the draft.
         migrates: Whether the database is the app's own.
     """
-    if draft.language == "nodejs":
-        draft.migration = ""  # that of the earlier rules
     if draft.migration or draft.language not in ("python", "nodejs") or "runtime" in draft.choices:
         return
     top = inner.prefix.rstrip("/") or "."

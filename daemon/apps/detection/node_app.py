@@ -20,8 +20,7 @@ MAIN_FILES = tuple(
 )
 SERVERS = {"next": "Next.js", "nuxt": "Nuxt", "@nestjs/core": "NestJS", "express": "Express", "fastify": "Fastify"}
 SERVERS |= {"koa": "Koa", "hono": "Hono", "@hapi/hapi": "hapi"}
-DRIVERS = ("pg", "postgres", "pg-promise")
-WITH_DRIVER = ("pg-boss", "graphile-worker", "pg-listen")
+DRIVERS = ("pg", "postgres", "pg-promise", "pg-boss", "graphile-worker", "pg-listen")
 STICKY = ("socket.io", "@nestjs/platform-socket.io", "fastify-socket.io", "engine.io", "sockjs")
 LOCK_FILES = {"npm-shrinkwrap.json": "npm", "package-lock.json": "npm", "pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn"}
 
@@ -76,7 +75,7 @@ def detect_node(project: Project, draft: Draft) -> None:
     server = next((title for name, title in SERVERS.items() if name in package.names), "Node.js")
     draft.summary = f"{'an' if server == 'Express' else 'a'} {server} app"
     draft.language = "nodejs"
-    manager = package_manager(project) if draft.rules > 1 else "npm"
+    manager = package_manager(project)
     if package.names or "workspaces" in read_json(project, "package.json") or manager != "npm":
         draft.choose("install", "package.json", "it lists the Node.js packages")
     if script := next((name for name in ("heroku-postbuild", "build") if name in package.scripts), ""):
@@ -90,10 +89,9 @@ def detect_node(project: Project, draft: Draft) -> None:
     else:
         draft.reserve("512Mi", "enough for npm and a Node.js server")
     draft.dependencies = package.names
-    if driver := draft.driver(DRIVERS, WITH_DRIVER):
+    if driver := draft.driver(DRIVERS):
         draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
-    if draft.rules > 1:
-        _add_server_settings(project, draft, package)
+    _add_server_settings(project, draft, package)
 
 
 def package_manager(project: Project) -> str:
@@ -125,8 +123,6 @@ def _add_server_settings(project: Project, draft: Draft, package: Package) -> No
         draft.extend("env", {"PROTOCOL_HEADER": "x-forwarded-proto"}, why)
     if re.search(r'provider\s*=\s*"postgres(ql)?"', project.text(PRISMA_SCHEMA)):
         draft.add_database(f"{PRISMA_SCHEMA} uses PostgreSQL; the app gets DATABASE_URL")
-        if "prisma" in package.names and any(path.startswith("prisma/migrations/") for path in project.all_paths):
-            draft.migration = "npx prisma migrate deploy"
     if ".yarnrc.yml" in project.paths and package_manager(project) == "yarn":
         draft.rewrite("command", lambda command: re.sub(r"^npm ", "yarn ", command))  # Plug'n'Play needs Yarn
 

@@ -57,7 +57,7 @@ def add_library_database(project: Project, draft: Draft) -> None:
     waiting = {part.name: part for part in find_parts(project) if part.name and part.role == "library"}
     while used := sorted(waiting.keys() & set(draft.dependencies)):
         part = waiting.pop(used[0])
-        node_app.detect_node(project.within(part.folder), own := Draft("true", True, draft.rules))
+        node_app.detect_node(project.within(part.folder), own := Draft("true", True))
         draft.dependencies = {*draft.dependencies, *part.package.names}
         if "database" in own.choices and "database" not in draft.choices:
             draft.add_database(f"{part.folder} uses PostgreSQL; the app gets DATABASE_URL")
@@ -156,7 +156,7 @@ def _install_python(inner: Project, draft: Draft) -> None:
     if draft.language == "python" or "runtime" in draft.choices or "requirements.txt" not in draft.other_files:
         return
     del draft.other_files["requirements.txt"]
-    python_app.detect_python(inner, other := Draft("", False, draft.rules))
+    python_app.detect_python(inner, other := Draft("", False))
     if other.dependencies:
         draft.setup.append(Choice("pip install -r requirements.txt", "the project also lists Python packages"))
     if other.is_runnable:

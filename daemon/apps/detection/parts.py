@@ -12,7 +12,7 @@ from daemon.apps.detection import go_app, node_app, python_app
 from daemon.apps.detection.config_files import at, items, parse_yaml, read_json, string, table
 from daemon.apps.detection.entry_points import node_entries, python_entries
 from daemon.apps.detection.node_app import Package
-from daemon.apps.detection.project import OBSERVING_RULES, PYTHON_FILES, Draft, Project
+from daemon.apps.detection.project import PYTHON_FILES, Draft, Project
 from daemon.apps.detection.server_files import private_file
 from mesh.errors import UsageError
 
@@ -138,7 +138,7 @@ def _read_part(project: Project, folder: str, language: str, file: str) -> Part 
     try:
         if language == "nodejs":
             return _node_part(project, inner, folder, file)
-        draft = Draft("", False, OBSERVING_RULES)
+        draft = Draft("", False)
         (python_app.detect_python if language == "python" else go_app.detect_go)(inner, draft)
     except UsageError:
         if FRONT_FOLDER.search(folder) or BACK_FOLDER.search(folder):

@@ -18,9 +18,6 @@ JOINS = re.compile(rf"^# process ((?:{PROCESS_NAME})) of ((?:{APP_NAME.replace('
 MAIN_MANIFEST = re.compile(r'^# main app: (".*")$', re.MULTILINE)
 """The comment with which a client adds the main app's manifest, as detected from the same files."""
 
-NO_PROCESSES = "# the Procfile no longer has this app's processes"
-"""Tells the node that they are left out on purpose. An older command leaves them out because it knows of none."""
-
 REDIS_FLAG = "deploy the folder with --redis, or run `freecloud apps set NAME redis=true`"
 
 REDIS_CLIENTS = (
@@ -79,8 +76,6 @@ def add_processes(
 
     if running := [name for name in others if name in asked]:
         draft.choose("processes", listed(running), f"from {file}; they are released together with this app")
-    elif asked and arguments is not None:
-        draft.comments.append(NO_PROCESSES)
     if not (waiting := [name for name in others if name not in asked]):
         return
     if arguments is None:

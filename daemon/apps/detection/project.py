@@ -17,18 +17,6 @@ PYTHON_FILES = ("requirements.txt", "pyproject.toml")
 PROCFILES = ("Procfile", "procfile", "Procfile.txt")
 INDEX_FILES = ("index.html", "public/index.html")
 MARKERS = (*PROCFILES, *PYTHON_FILES, "package.json", *INDEX_FILES)
-"""Under the first rules, a project must have one of these files."""
-
-ENGINE_RULES = 4
-CONTAINER_RULES = 5
-RULES = OBSERVING_RULES = 6
-"""The version of the current rules. Version 2 adds runtime versions, uv, Go, render.yaml and app.json.
-Version 3 adds the disks and private services of render.yaml. Version 4 may choose the managed PostgreSQL server.
-Version 5 uses the compose file or the Dockerfile of a project in which the earlier ones find no app.
-Version 6 builds every part of a project, and relies on what the node sees when the app runs.
-
-An app keeps the rules with which it was first deployed, so that an upgrade of freecloud does not change how it runs.
-"""
 
 Value = str | bool | list[str] | dict[str, str]
 
@@ -96,11 +84,9 @@ class Draft:
     Args:
         command: The start command, if a Procfile gives one.
         database: Whether the app may be given a database. It may not if it has a DATABASE_URL of its own.
-        rules: The version of the rules.
     """
 
-    def __init__(self, command: str, database: bool, rules: int) -> None:
-        self.rules = rules
+    def __init__(self, command: str, database: bool) -> None:
         self.language = ""  # a key of `versions`
         self.dependencies: Collection[str] = ()  # the names of its packages
         self.other_files: dict[str, str] = {}  # each list of packages that is not installed, and the one that is
@@ -176,10 +162,9 @@ class Draft:
         """Choose the resources. CPU is a weight, and the sizes are limits that placement does not reserve."""
         self.choose("resources", {"cpu": cpu, "memory": memory} | ({"disk": disk} if disk else {}), reason)
 
-    def driver(self, drivers: Iterable[str], with_own_driver: Iterable[str]) -> str:
+    def driver(self, drivers: Iterable[str]) -> str:
         """Return the dependency through which the app reaches PostgreSQL, or an empty string."""
-        names = (*drivers, *(with_own_driver if self.rules >= ENGINE_RULES else ()))
-        return next((name for name in names if name in self.dependencies), "")
+        return next((name for name in drivers if name in self.dependencies), "")
 
     def add_database(self, reason: str) -> None:
         if self.may_add_database:

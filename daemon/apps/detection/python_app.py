@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from daemon.apps.detection.platform_settings import RENDER_HOST, database_parts, read_platform_settings
-from daemon.apps.detection.project import OBSERVING_RULES, Choice, Draft, Project
+from daemon.apps.detection.project import Choice, Draft, Project
 from daemon.apps.detection.python_packages import Packages, read_packages, workspace_members
 from daemon.apps.detection.sources import read_sources
 
@@ -19,8 +19,11 @@ STEMS = ("wsgi", "asgi", "app", "main", "application", "server", "api", "run", "
 NOT_THE_APP = re.compile(r"(^|/)(tests?|docs?|examples?|migrations|scripts|setup|conftest|test_\w*)(/|\.py$)")
 FRAMEWORKS = {"Flask": "wsgi", "Bottle": "wsgi", "FastAPI": "asgi", "Starlette": "asgi", "Quart": "asgi"}
 FRAMEWORKS |= {"Litestar": "asgi"}
-DRIVERS = ("psycopg", "psycopg2", "psycopg2-binary", "psycopg-binary", "asyncpg", "pg8000")
-WITH_DRIVER = ("procrastinate", "pgqueuer", "langchain-postgres", "llama-index-vector-stores-postgres")
+DRIVERS = (
+    "psycopg", "psycopg2", "psycopg2-binary", "psycopg-binary", "asyncpg", "pg8000",
+    "procrastinate", "pgqueuer", "langchain-postgres", "llama-index-vector-stores-postgres",
+)  # fmt: skip
+"""The drivers for PostgreSQL, then the packages that bring their own."""
 LARGE = ("torch", "tensorflow", "transformers", "spacy", "pandas", "scipy", "scikit-learn", "streamlit", "gradio")
 STICKY = ("flask-socketio", "python-socketio", "streamlit", "gradio", "nicegui")
 
@@ -51,7 +54,7 @@ class Entry(NamedTuple):
 
 def detect_python(project: Project, draft: Draft) -> None:
     """Fill in the draft for a Python project. It gets no command if none is found."""
-    packages = read_packages(project, draft.rules, draft.requirements)
+    packages = read_packages(project, draft.requirements)
     draft.summary, draft.language, draft.dependencies = "a Python app", "python", packages.names
     if packages.file and packages.file != "Pipfile":
         draft.choose("install", packages.file, "it lists the Python packages")
@@ -60,7 +63,7 @@ def detect_python(project: Project, draft: Draft) -> None:
     if manage and (not packages.names or any("django" in name or name == "wagtail" for name in packages.names)):
         _django(project, draft, packages, manage)
     else:
-        if driver := draft.driver(DRIVERS, WITH_DRIVER):
+        if driver := draft.driver(DRIVERS):
             draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
         if not draft.given_command:
             _find_command(project, draft, packages)
@@ -71,7 +74,7 @@ def detect_python(project: Project, draft: Draft) -> None:
         draft.setup.append(
             Choice(f"pip install pipenv && pipenv install {locked}", "Pipfile lists the Python packages")
         )
-    if draft.rules > 1 and (stateful := next((name for name in STICKY if name in packages.names), "")):
+    if stateful := next((name for name in STICKY if name in packages.names), ""):
         draft.choose("sticky", True, f"{stateful} keeps a visitor's session in one process")
     if large := next((name for name in LARGE if name in packages.names), ""):
         draft.reserve("1Gi", f"{large} needs more memory than most packages", cpu="0.5")
@@ -196,7 +199,7 @@ def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry, mem
         if "hypercorn" in packages.names and server not in packages.names:
             server, command = "hypercorn", f"hypercorn {called} --bind 127.0.0.1:$PORT"
     why, folder = f"{member}{entry.path} creates the {entry.framework} app", entry.path.partition("/")[0]
-    if draft.rules >= OBSERVING_RULES and not member and _expects_own_folder(project, folder):
+    if not member and _expects_own_folder(project, folder):
         command, why = f"cd {folder} && {command}", f"{why}, which reads ../.env"
     draft.choose("command", command, why)
     if server not in packages.names:
@@ -210,17 +213,15 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
     named = re.search(r"""DJANGO_SETTINGS_MODULE["']\s*+[,\]][\s=]*+["']([\w.]+)""", project.text(manage), re.ASCII)
     package = base + (named[1].partition(".")[0] if named else "")
     files = sorted(path for path in project.paths if path.startswith(package) and re.search(r"settings.*\.py$", path))
-    if draft.rules >= OBSERVING_RULES:  # migrations and tests are often named after settings
-        files.sort(key=lambda path: NOT_THE_APP.search(path) is not None)
+    files.sort(key=lambda path: NOT_THE_APP.search(path) is not None)  # migrations and tests may have such names
     project.need(files[:10])
     settings = re.sub(r"(?m)^[ \t]*+#.*", "", "\n".join(project.text(path) for path in files[:10]))
     migrate, before = f"python {manage} migrate --noinput", ""
     reads_url = re.search(r"DATABASE_URL|dj_database_url|env\.(dj_)?db(_url)?\(|django_heroku", settings)
-    if reads_url and draft.driver((*DRIVERS, "django-heroku"), WITH_DRIVER):
+    if reads_url and draft.driver((*DRIVERS, "django-heroku")):
         draft.add_database("the settings read DATABASE_URL")
-    if draft.rules > 1:
-        read_platform_settings(draft, settings)
-    if draft.rules > 1 and not reads_url and draft.driver(DRIVERS, WITH_DRIVER):
+    read_platform_settings(draft, settings)
+    if not reads_url and draft.driver(DRIVERS):
         draft.database_parts = database_parts(settings)
     draft.migration, draft.has_sqlite = migrate, "sqlite" in settings
     if draft.has_database and not draft.given_command:
@@ -237,9 +238,7 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
             f"Django needs the variable {key[1]}; if the app does not have it yet, set it with `--env-file` or "
             f"`freecloud secrets set {key[1]} --app NAME`"
         )
-    if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE) and not (
-        draft.rules > 1 and RENDER_HOST in settings
-    ):
+    if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE) and RENDER_HOST not in settings:
         draft.warnings.append(
             "ALLOWED_HOSTS is empty in Django's settings; add the app's host name before you go public"
         )

@@ -38,7 +38,7 @@ class Packages(NamedTuple):
     lines: tuple[str, ...]  # the requirements, with their versions
 
 
-def read_packages(project: Project, rules: int, named: str = "") -> Packages:
+def read_packages(project: Project, named: str = "") -> Packages:
     """Read the packages of a uv project, or else requirements.txt with its includes, or else pyproject.toml.
 
     Args:
@@ -50,7 +50,7 @@ def read_packages(project: Project, rules: int, named: str = "") -> Packages:
     lines = _requirement_lines(project, named or "requirements.txt")
     file = (named or "requirements.txt") if lines else ""
     entrypoint = None
-    is_locked = rules > 1 and not named and "uv.lock" in project.paths
+    is_locked = not named and "uv.lock" in project.paths
     if "pyproject.toml" in project.paths and (is_locked or not lines or any(map(_THIS_PROJECT.match, lines))):
         document = read_toml(project, "pyproject.toml")
         entrypoint = at(document, "tool", "fastapi", "entrypoint")
@@ -62,7 +62,7 @@ def read_packages(project: Project, rules: int, named: str = "") -> Packages:
         lines += declared
         if not file and (at(document, "project") or at(document, "tool", "poetry") or "build-system" in document):
             file = "pyproject.toml"
-    if rules > 1 and not file and "Pipfile" in project.paths:
+    if not file and "Pipfile" in project.paths:
         file, lines = "Pipfile", _table_requirements(read_toml(project, "Pipfile").get("packages"))
     names: set[str] = set()
     for found in filter(None, map(_REQUIREMENT.match, lines)):

@@ -60,17 +60,15 @@ class Blueprint:
     """The services of a project's render.yaml.
 
     Args:
-        rules: The version of the detection rules.
         containers: Whether to read the services with `runtime: docker` or `runtime: image` as containers.
 
     Raises:
         UsageError: The file is not valid YAML.
     """
 
-    def __init__(self, project: Project, rules: int, *, containers: bool = False) -> None:
+    def __init__(self, project: Project, *, containers: bool = False) -> None:
         self._project = project
         self._containers = containers
-        self._rules = rules
         self.file = project.first(*FILES)
         top = parse_yaml(project.text(self.file), self.file) if self.file else {}
         projects = _entries(top, "projects")
@@ -118,7 +116,7 @@ class Blueprint:
         if hook := _command(entry, "initialDeployHook"):
             service.leave_to_user("initialDeployHook", joined([Step(service.folder, hook)]))
         for key in entry:
-            if key == "disk" and self._rules > 2 and runtime != "static":
+            if key == "disk" and runtime != "static":
                 _read_disk(merged(entry[key]), service, is_container=is_container)
             elif key not in (*READ_KEYS, *ACCOUNT_KEYS, *["image"] * is_container) and not key.startswith("docker"):
                 service.left_out.append(key[:60] + (f" ({ADVICE[key]})" if key in ADVICE else ""))
@@ -144,7 +142,7 @@ class Blueprint:
         return parts
 
     def _is_app(self, entry: dict[str, Any]) -> bool:
-        types = ("web", "worker", "static", "static_site", *["pserv"] * (self._rules > 2))
+        types = ("web", "worker", "static", "static_site", "pserv")
         return _type(entry) in types and (self._containers or _runtime(entry) != "image")
 
     def _folder(self, base: str, path: str, key: str) -> str:

@@ -34,16 +34,16 @@ def private_file(project: Project, root: str) -> str:
     return next((path for path in scripts if _is_server(project.text(path))), "")
 
 
-def plain_server(project: Project, database: bool, rules: int) -> Draft | None:
+def plain_server(project: Project, database: bool) -> Draft | None:
     """Find a script that reads PORT and uses no framework, so that it runs without a list of packages."""
-    draft = Draft("", database, rules)
+    draft = Draft("", database)
     python_app.detect_python(project, draft)
     if draft.summary == "a Python app" and draft.is_runnable:  # a framework has a summary of its own
         return draft
     for path in sorted(path for path in project.paths if _SCRIPT.fullmatch(path) and re.fullmatch(r"\w+\.\w?js", path)):
         text = project.text(path)
         if _is_server(text) and "process.env.PORT" in text and not _FRAMEWORK.search(text):
-            draft = Draft("", database, rules)
+            draft = Draft("", database)
             draft.summary, draft.language = "a Node.js app", "nodejs"
             draft.choose("command", f"node {path}", f"{path} reads PORT")
             draft.reserve("256Mi", "enough for a small Node.js server")

@@ -55,7 +55,7 @@ FLOORS = {
 }
 """A package, its major version, and the oldest runtime that supports it. The highest runtime comes first.
 
-Do not add to it. Apps of rules 2 to 5 depend on these rows; for later apps, a node reads what the dependencies need.
+It need not be complete, because a node reads what the installed dependencies need.
 """
 
 
@@ -180,7 +180,7 @@ def _floor(project: Project, draft: Draft, language: str) -> tuple[str, str] | N
     """Return a dependency whose lowest allowed version needs a recent runtime, and that runtime's version."""
     lowest: dict[str, str] = {}
     if language == "python":
-        for line in read_packages(project, draft.rules).lines:
+        for line in read_packages(project).lines:
             if (found := re.match(r"\s*([\w.-]++)(?:\s*\[[^\]]*\])?([^;#]*)(;?)", line)) and not found[3]:
                 lowest[found[1].lower().replace("_", "-")] = found[2]
     elif language == "nodejs":

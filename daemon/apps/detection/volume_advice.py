@@ -54,8 +54,7 @@ class Settings:
         for name, volume in self.volumes.items():
             folder = posixpath.dirname(_path_of(volume)) if "file" in volume else _path_of(volume)
             self.variables[f"FREECLOUD_VOLUME_{name.upper().replace('-', '_')}"] = f"./{folder}"
-        moves = _STARTS_IN.findall(re.sub(r"\([^()]*\)", "", api_command(string(keys.get("command")))))
-        self.folder = posixpath.normpath(posixpath.join(".", *map("".join, moves)))
+        self.folder = start_folder(string(keys.get("command")))
         replicas, most = (
             string(keys.get("replicas")),
             keys.get("autoscale.max", table(keys.get("autoscale")).get("max")),
@@ -72,6 +71,12 @@ class Settings:
             else PurePosixPath(place.path).is_relative_to(_path_of(volume))
             for volume in self.volumes.values()
         )
+
+
+def start_folder(command: str) -> str:
+    """Return the folder of the project in which a command starts the app."""
+    moves = _STARTS_IN.findall(re.sub(r"\([^()]*\)", "", api_command(command)))
+    return posixpath.normpath(posixpath.join(".", *map("".join, moves)))
 
 
 def is_on(value: object) -> bool:

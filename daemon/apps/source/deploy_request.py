@@ -93,7 +93,7 @@ class DeployRequest:
     def _check_variables(self, ask: Ask | None) -> None:
         """Name the variables of `.env.example` that the app lacks. Answers are stored like those of --env-file."""
         from daemon.apps.detection.env_example import lacking_warnings, optional_notes
-        from daemon.apps.detection.rules import has_never_run
+        from daemon.apps.detection.findings import has_never_run
         from daemon.apps.source.lacking_variables import lacking_variables, read_examples
 
         reporter, values = self._reporter, self._given.values

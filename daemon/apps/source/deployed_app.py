@@ -95,19 +95,6 @@ def compose_project_of(client: Client, folder: Path, name: str) -> str:
     return usual if any(app.get("compose_project") == usual for app in client.get("/v1/apps")["apps"]) else ""
 
 
-def mesh_rules(client: Client) -> int:
-    """Return the highest version of the detection rules that the mesh supports."""
-    from daemon.apps.detection.rules import newest_rules
-
-    try:
-        level = client.get("/v1/status")["mesh"].get("feature_level")
-    except RefusedError as error:
-        if error.stable_code != "scope":
-            raise
-        level = client.get("/v1/session").get("feature_level")  # a token for one app cannot read the status
-    return newest_rules(level)
-
-
 def postgres_obstacle(client: Client, name: str) -> str:
     """Ask why detection must not give an app the managed PostgreSQL server. Return "" if it may."""
     answer: PostgresEligibility = client.get("/v1/db/postgres/eligibility", app=name)

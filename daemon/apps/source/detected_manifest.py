@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING
 
 from daemon.apps.detection.container_app import AUTO, COMPOSE_FILES, DOCKERFILES, Source
 from daemon.apps.detection.detect import chooses_postgres
+from daemon.apps.detection.existing_app import app_names, group_of, source_of
 from daemon.apps.detection.findings import findings_of
-from daemon.apps.detection.project import CONTAINER_RULES, OBSERVING_RULES
 from daemon.apps.detection.render_yaml import FILES as RENDER_FILES
-from daemon.apps.detection.rules import app_names, group_of, rules_of, source_of
 from daemon.apps.detection.stored_settings import stored_settings
 from daemon.apps.source.deployed_app import (
     URL,
@@ -22,7 +21,6 @@ from daemon.apps.source.deployed_app import (
     deployed_processes,
     find_app,
     foreign_origin,
-    mesh_rules,
     names_external_database,
     namesake_warnings,
     own_secrets,
@@ -57,9 +55,9 @@ def detected_manifest(
     source = Source("app", entry=options.entry) if options.entry else source
     names = app_names(folder_name(folder), name, process)
     with project_errors_first(folder, name, process, source):
-        known, newest = next(filter(None, (find_app(client, one) for one in names)), None), mesh_rules(client)
+        known = next(filter(None, (find_app(client, one) for one in names)), None)
     own = known if known and known["name"] == names[0] and known.get("project") in project_ids(folder) else None
-    if source == AUTO and not options.detect and (own or (known and known["name"] == name and known.get("detection"))):
+    if source == AUTO and not options.detect and (own or (known and known["name"] == name)):
         source = source_of(known)
     detect = partial(
         detect_folder,
@@ -67,11 +65,9 @@ def detected_manifest(
         name=name,
         process=process,
         arguments=options.repeated,
-        rules=rules_of(known, newest),
-        newest_rules=newest,
         source=source,
-        findings=findings_of(known if known and known["name"] == names[0] else None),
-        group=_group(options, client, folder, names, known, newest),
+        findings=findings_of(known) if known and known["name"] == names[0] else findings_of(None, known),
+        group=_group(options, client, folder, names, known),
     )
     found = detect()
     if source.kind != "dockerfile" and not (options.detect or options.entry):
@@ -100,9 +96,9 @@ def detected_manifest(
         found["warnings"] += namesake_warnings(client, found["name"], folder)
     if main and not found.get("joins"):
         _warn_of_lacking_variables(client, found, main, {*secrets, *values})
-    if app and not process and newest >= OBSERVING_RULES:
+    if app and not process:
         _warn_of_separate_apps(client, found, app, folder)
-    _report(options, folder, found, source, newest, reporter)
+    _report(options, folder, found, source, reporter)
     return with_project(_with_main_manifest(options, client, folder, found), folder)
 
 
@@ -115,17 +111,17 @@ def _local_names(values: dict[str, str]) -> list[str]:
 
 
 def _group(
-    options: DeployOptions, client: Client, folder: Path, names: list[str], known: App | None, newest: int
+    options: DeployOptions, client: Client, folder: Path, names: list[str], known: App | None
 ) -> list[str] | None:
     """Return the `group` for detection. `known` is the first of `names` that exists."""
     own = known if known and known["name"] == names[0] else None
     if not options.process:
-        group = group_of(own, own, "", newest)
+        group = group_of(own, own, "")
         return None if group is None else [*group, *filter(None, [options.starts])]
-    if newest < OBSERVING_RULES or len(names) < 2:
+    if len(names) < 2:
         return None
     main = known if own is None else find_app(client, names[1])
-    return None if foreign_origin(main, folder) else group_of(own, main, options.process, newest)
+    return None if foreign_origin(main, folder) else group_of(own, main, options.process)
 
 
 def _with_main_manifest(options: DeployOptions, client: Client, folder: Path, found: Detection) -> str:
@@ -170,9 +166,7 @@ def _check_no_compose_project(client: Client, folder: Path, name: str, reporter:
     )
 
 
-def _report(
-    options: DeployOptions, folder: Path, found: Detection, source: Source, newest_rules: int, reporter: Reporter
-) -> None:
+def _report(options: DeployOptions, folder: Path, found: Detection, source: Source, reporter: Reporter) -> None:
     if not options.is_quiet:
         heading = f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):"
         report(found, heading, reporter)
@@ -183,7 +177,7 @@ def _report(
         reporter.note(
             f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`"
         )
-    if options.is_quiet or newest_rules < CONTAINER_RULES or options.detect or source.kind == "dockerfile":
+    if options.is_quiet or options.detect or source.kind == "dockerfile":
         return
     is_container = chooses(found, "dockerfile") or chooses(found, "image")
     if source.kind == "deployed":

@@ -22,7 +22,7 @@ from daemon.apps.detection.entry_points import LONE_FILES
 from daemon.apps.detection.findings import NO_FINDINGS, AppFindings
 from daemon.apps.detection.languages import MORE_MARKERS
 from daemon.apps.detection.parts import LISTS, has_parts
-from daemon.apps.detection.project import MARKERS, RULES, TEXT_BYTES_MAX, Project, TextsNeeded
+from daemon.apps.detection.project import MARKERS, TEXT_BYTES_MAX, Project, TextsNeeded
 from daemon.apps.detection.render_yaml import FILES as RENDER_FILES
 from daemon.apps.source.source_files import select
 from daemon.base.reporting import Reporter
@@ -40,8 +40,6 @@ def detect_folder(
     process: str = "",
     database: bool = True,
     arguments: Sequence[str] | None = (),
-    rules: int = RULES,
-    newest_rules: int = RULES,
     secrets: Collection[str] = (),
     local: Collection[str] = (),
     stored: Mapping[str, str | None] | None = None,
@@ -55,7 +53,7 @@ def detect_folder(
     Raises:
         UsageError: A file is unreadable or has a mistake, or nothing shows how to start the app.
     """
-    paths = _project_paths(folder, source, newest_rules)
+    paths = _project_paths(folder, source)
     texts: dict[str, str] = {}
     while True:
         try:
@@ -67,8 +65,6 @@ def detect_folder(
                 process=process,
                 database=database,
                 arguments=arguments,
-                rules=rules,
-                newest_rules=newest_rules,
                 secrets=secrets,
                 local=local,
                 stored=stored,
@@ -84,12 +80,12 @@ def detect_folder(
             raise UsageError(what, why=error.why, hint=error.hint, code=error.stable_code) from error
         if not found["wanted"]:
             return found
-        texts.update({path: _read(folder / path, is_needed=_is_needed(path, rules)) for path in found["wanted"]})
+        texts.update({path: _read(folder / path, is_needed=_is_needed(path)) for path in found["wanted"]})
 
 
 @contextmanager
 def project_errors_first(folder: Path, name: str = "", process: str = "", source: Source = AUTO) -> Iterator[None]:
-    """If the node that chooses the rules cannot be reached, report a folder that cannot be deployed instead."""
+    """If the node cannot be reached, report a folder that cannot be deployed instead."""
     try:
         yield
     except UnavailableError:
@@ -129,7 +125,7 @@ def first_file(folder: Path, names: Sequence[str]) -> str:
     return next((name for name in names if (folder / name).is_file()), "")
 
 
-def _project_paths(folder: Path, source: Source, newest_rules: int) -> list[str]:
+def _project_paths(folder: Path, source: Source) -> list[str]:
     """List the files to detect from. A folder is walked only if a process app or render.yaml may be in it."""
     named = [first_file(folder, names) for names in (DOCKERFILES, COMPOSE_FILES, [source.dockerfile])]
     containers = [name for name in named if name]  # these count even if git ignores them
@@ -142,7 +138,7 @@ def _project_paths(folder: Path, source: Source, newest_rules: int) -> list[str]
     except UsageError as error:
         if containers and not is_marked and not source.entry:
             return containers
-        raise with_container_hint(error, Project(containers, {}), newest_rules) from error
+        raise with_container_hint(error, Project(containers, {})) from error
 
 
 def _may_have_app(folder: Path) -> bool:
@@ -157,9 +153,9 @@ def _paths(folder: Path, project: Path) -> list[str]:
     return [file.path.relative_to(folder).as_posix() for file in select(folder, project).files]
 
 
-def _is_needed(path: str, rules: int) -> bool:
+def _is_needed(path: str) -> bool:
     """Return whether a file lists commands or packages, so that a deploy cannot do without all of it."""
-    names = (*MARKERS, "angular.json", ".txt", *(("render.yaml", "render.yml") if rules > 1 else ()))
+    names = (*MARKERS, "angular.json", ".txt", "render.yaml", "render.yml")
     return path.endswith(names) and not path.endswith("runtime.txt")
 
 

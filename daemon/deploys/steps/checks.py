@@ -10,10 +10,9 @@ from daemon.apps.volumes.mounts import check_sharing
 from daemon.apps.volumes.warnings import current_view, release_notices
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.domains import check_domains
-from daemon.deploys.views.apps import detection_rules
 from daemon.web.auth import Principal
 from mesh.errors import ConflictError, ManifestError, UsageError
-from scheduler.manifest.manifest import DETECTED, Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -80,17 +79,3 @@ def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     if not {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
         return []
     return release_notices(current_view(services), draft.manifest)
-
-
-def check_rules_know_containers(draft: Draft) -> None:
-    """Refuse the process app that an older command detects in a folder whose Dockerfile was deployed."""
-    if draft.base is None or draft.manifest.container is not None or not DETECTED.search(draft.written):
-        return
-    if decode_manifest(draft.base.manifest).container is None or not DETECTED.search(draft.base.manifest_text):
-        return
-    if 1 < (detection_rules(draft.written) or 1) < (detection_rules(draft.base.manifest_text) or 1):
-        raise ConflictError(
-            f"{draft.manifest.name} runs as a container, and this deploy would make it a process app",
-            why="the command that detected it is older than containers",
-            hint="upgrade freecloud on this machine",
-        )

@@ -14,13 +14,11 @@ from functools import partial
 import trio
 
 from consensus.ledger.records import ReleaseState
-from daemon.apps.detection.project import OBSERVING_RULES
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.output import readable
 from daemon.deploys.steps.rollouts import deploy_line
-from daemon.deploys.views.apps import detection_rules
 from daemon.documents.apps import DeployLine
 from daemon.sql.replica_secrets import role_of
 from daemon.web.answers import Emit
@@ -143,8 +141,7 @@ class _Watch:
         self._started_at = trio.current_time()
         app = services.ledger.state.apps.get(self._name)
         is_new = app is None or (app.state is ReleaseState.FAILED and not app.previous_stable)
-        is_detected = DETECTED.search(draft.written) and (detection_rules(draft.written) or 1) >= OBSERVING_RULES
-        self._is_first_detected = is_new and bool(is_detected)
+        self._is_first_detected = is_new and DETECTED.search(draft.written) is not None
 
     async def may_retry(self) -> bool:
         """Check that nobody has chosen the built-in engine for the app, and that it has no data there."""

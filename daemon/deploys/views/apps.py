@@ -157,7 +157,7 @@ def app_document(services: AppComponents, name: str) -> App:
         "bucket": manifest.bucket or None,
         "sites": site_documents(services.ledger.state, name),
         "project": project[1] if project else None,
-        "detection": detection_rules(current.manifest_text),
+        "detection": _detection_rules(current.manifest_text),
         "commit": manifest.origin.commit or None,
         "dirty": manifest.origin.is_dirty,
     }
@@ -185,7 +185,7 @@ def commit_details(manifest: Manifest) -> CommitDetails | None:
     return {"author": commit.author, "subject": commit.subject, "repository": commit.repository or None}
 
 
-def detection_rules(manifest_text: str) -> int | None:
+def _detection_rules(manifest_text: str) -> int | None:
     """Return the version of the rules by which a manifest was detected; None if it was not."""
     if found := _RULES.search(manifest_text):
         return int(found[1])

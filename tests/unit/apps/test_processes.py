@@ -7,17 +7,15 @@ from typing import Any
 
 import pytest
 
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
 from daemon.apps.detection.detect import name_from
 from daemon.apps.detection.processes import JOINS, process_entry
 from daemon.apps.projects.process_manifests import is_related, is_up_to_date, matches, process_texts
-from daemon.deploys.steps.older_rules import check_rules_keep_parts
-from mesh.errors import ConflictError, ManifestError
+from mesh.errors import ManifestError
 from scheduler.manifest.access import access_of
 from scheduler.manifest.app_secrets import with_app_secrets, with_pending_secrets
 from scheduler.manifest.drafts import Draft, draft_change, draft_deploy, draft_process
-from scheduler.manifest.manifest import INFERRED, MIB, AppKind, Manifest, encode_manifest, process_app
+from scheduler.manifest.manifest import MIB, AppKind, Manifest, encode_manifest, process_app
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from tests.unit.daemon.test_detection import detected, manifest, package
@@ -227,22 +225,3 @@ def test_a_process_gets_its_own_build_only_if_it_needs_another_step() -> None:
 def test_redis_is_offered_and_never_added(files: dict[str, str], options: dict[str, Any], is_offered: bool) -> None:
     text = detected({**PROCFILE, **files}, **{"group": [], **options})["manifest"] or ""
     assert ("# redis: true" in text, parse(text).servers) == (is_offered, ())
-
-
-@pytest.mark.parametrize(
-    ("more", "lost"),
-    [
-        ("root: dist\nalso_install: [ui/package.json]", "its front end and the packages of its other parts"),
-        (f"release_command: ./migrate\n{INFERRED}", "its migrations"),
-    ],
-)
-def test_an_older_command_cannot_drop_what_its_rules_do_not_find(more: str, lost: str) -> None:
-    def text(rules: int, keys: str = "") -> str:
-        return f"# detection rules {rules}\n{WEB}{keys}\n# detected in project 0123456789abcdef\n"
-
-    base = released(draft_deploy(text(6, more), None))
-    with pytest.raises(ConflictError, match=f"would leave shop without {lost}"):
-        check_rules_keep_parts(LedgerState(), draft_deploy(text(5), base))
-    for accepted in (text(6), WEB):
-        check_rules_keep_parts(LedgerState(), draft_deploy(accepted, base))
-    check_rules_keep_parts(LedgerState(), draft_deploy(text(5), released(draft_deploy(text(6, "listen: auto"), None))))

@@ -128,20 +128,19 @@ def test_django_with_a_database_url_gets_a_database_and_a_release_command() -> N
 
 
 @pytest.mark.parametrize(
-    ("value", "is_read", "is_needed"),
+    ("value", "is_read"),
     [
-        ("os.environ['KEY']", True, True),
-        ("os.getenv('KEY', '')", True, True),
-        ("env.str('KEY', 'dev')", True, False),
-        ("os.environ.get(\n    'KEY',\n    default=token())", True, False),
-        ("config('KEY', default='dev')", True, False),
-        ("'x'", False, False),
+        ("os.environ['KEY']", True),
+        ("os.getenv('KEY', '')", True),
+        ("env.str('KEY', 'dev')", True),
+        ("os.environ.get(\n    'KEY',\n    default=token())", True),
+        ("config('KEY', default='dev')", True),
+        ("'x'", False),
     ],
 )
-def test_a_secret_key_from_the_environment_is_generated(value: str, is_read: bool, is_needed: bool) -> None:
+def test_a_secret_key_from_the_environment_is_generated(value: str, is_read: bool) -> None:
     files = {**DJANGO, "requirements.txt": "django\ngunicorn", "site_/settings.py": f"SECRET_KEY = {value}"}
     assert (manifest(files).generated_secrets, detected(files)["warnings"]) == (("KEY",) * is_read, [])
-    assert any("needs the variable KEY" in warning for warning in detected(files, rules=1)["warnings"]) == is_needed
 
 
 @pytest.mark.parametrize(
@@ -171,12 +170,11 @@ def test_a_node_server_is_found(files: dict[str, str], command: str, build: str)
     assert found.resources.memory_bytes >= 512 * MIB
 
 
-def test_a_fixed_port_is_followed_and_gets_a_warning_only_under_earlier_rules() -> None:
+def test_a_fixed_port_is_followed_without_a_warning() -> None:
     files = package("express", scripts={"start": "node app.js"})
     fixed = {**files, "app.js": "const port = 3000"}
     assert manifest(fixed).listening.is_followed
     assert not detected(fixed)["warnings"]
-    assert not manifest(fixed, rules=5).listening.is_followed
 
 
 ANGULAR = {"projects": {"shop": {"architect": {"build": {"builder": "@angular/build:application"}}}}}

@@ -50,16 +50,15 @@ def test_the_build_of_a_rendering_server_gets_the_example() -> None:
 
 
 @pytest.mark.parametrize(
-    ("files", "rules"),
+    "files",
     [
-        (EXPRESS, 5),
-        (EXPRESS | {".env": "APP_URL=https://shop.test"}, 6),
-        (EXPRESS | {"Procfile": "worker: node index.js"}, 6),
-        ({"bot.py": "run()"}, 6),
+        EXPRESS | {".env": "APP_URL=https://shop.test"},
+        EXPRESS | {"Procfile": "worker: node index.js"},
+        {"bot.py": "run()"},
     ],
 )
-def test_an_app_that_has_a_url_or_may_get_none_is_left_alone(files: dict[str, str], rules: int) -> None:
-    assert manifest(files | {".env.example": "APP_URL=http://localhost:3000"}, rules=rules).url_variable == ""
+def test_an_app_that_has_a_url_or_may_get_none_is_left_alone(files: dict[str, str]) -> None:
+    assert manifest(files | {".env.example": "APP_URL=http://localhost:3000"}).url_variable == ""
 
 
 @pytest.mark.parametrize(

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import Any, cast
 
 import pytest
 
 from daemon.apps.detection.container_app import AUTO, PROCESS_APP, ComposeFound, Source
+from daemon.apps.detection.existing_app import source_of
 from daemon.apps.detection.image_app import detect_image, image_id
-from daemon.apps.detection.project import RULES
-from daemon.apps.detection.rules import source_of
-from mesh.errors import UpgradeNeeded, UsageError
+from mesh.errors import UsageError
 from scheduler.manifest.container_spec import Container, Dockerfile
 from scheduler.manifest.manifest import DETECTED, AppKind
 from scheduler.manifest.manifest_reader import parse
@@ -40,12 +38,8 @@ def blueprint(*services: dict[str, Any]) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("files", [PYTHON, {"index.html": ""}, {"Procfile": "web: ./serve"}])
-def test_a_process_app_is_detected_as_before_whatever_else_the_project_has(files: dict[str, str]) -> None:
-    before = detected(files, rules=4, newest_rules=4)
-    before["manifest"] = (before["manifest"] or "").replace("rules 4", "rules 6")
-    found = detected(files | DOCKERFILE | COMPOSE)
-    found["manifest"] = re.sub(r"#.*\n(listen: auto|raise_versions: true)\n", "", found["manifest"] or "")
-    assert found == before
+def test_a_process_app_is_detected_whatever_else_the_project_has(files: dict[str, str]) -> None:
+    assert detected(files | DOCKERFILE | COMPOSE) == detected(files)
 
 
 @pytest.mark.parametrize("others", [{}, {"requirements.txt": "requests"}, {"Gemfile": ""}])
@@ -65,21 +59,13 @@ def test_a_mistake_in_a_file_is_reported_and_does_not_switch_to_the_dockerfile()
 
 
 def test_a_deployed_app_changes_its_kind_only_on_request() -> None:
-    running = {"state": "stable", "previous_stable": None, "healthy": 1}
+    running = {"settings": [], "state": "stable", "previous_stable": None, "healthy": 1}
     assert source_of(cast(Any, running)) == PROCESS_APP
     assert source_of(cast(Any, running | {"state": "failed", "healthy": 0})) == source_of(None) == AUTO
     assert "--dockerfile" in refusal(DOCKERFILE, source=PROCESS_APP).hint
     kept = source_of(cast(Any, running | {"container": {"dockerfile": "docker/prod"}}))
     assert container(PYTHON | DOCKERFILE | {"docker/prod": ""}, source=kept).dockerfile == Dockerfile("docker/prod")
     assert "--detect" in refusal(PYTHON | DOCKERFILE, source=kept).hint
-
-
-def test_an_older_mesh_is_told_to_upgrade() -> None:
-    assert "upgrade every node" in refusal(DOCKERFILE, rules=4, newest_rules=4).hint
-    with pytest.raises(UpgradeNeeded):
-        detected(DOCKERFILE, rules=4, newest_rules=4, source=Source("dockerfile"))
-    with pytest.raises(UpgradeNeeded):
-        detect_image("redis", "", 4)
 
 
 def test_a_docker_service_of_render_gives_its_paths_and_settings() -> None:
@@ -117,7 +103,7 @@ def test_image_services_of_render_become_apps() -> None:
     [("redis:7", "redis"), ("localhost:5000/team/my_app.v2:1", "my-app-v2"), (f"acme/x@sha256:{'a' * 64}", "x")],
 )
 def test_an_image_gives_a_detected_manifest_with_the_last_part_of_its_name(image: str, name: str) -> None:
-    text = detect_image(image, "", RULES)["manifest"] or ""
+    text = detect_image(image, "")["manifest"] or ""
     found = parse(text)
     assert (found.name, found.container and found.container.image) == (name, image)
     assert DETECTED.findall(text) == [image_id(image)]

@@ -51,12 +51,6 @@ def test_an_app_without_a_database_gets_none():
     assert database(WAGTAIL, database=False) is None
 
 
-def test_earlier_rules_keep_their_choice():
-    assert database(WAGTAIL, rules=3)["value"] == "true"
-    assert database(flask("procrastinate"), rules=3) is None
-    assert "the mesh is too old" in detected(WAGTAIL, rules=3, newest_rules=3)["warnings"][-1]
-
-
 def test_an_obstacle_leaves_the_built_in_engine_with_a_warning():
     found = detected(WAGTAIL, postgres_obstacle="downloads are disabled")
     assert not chooses_postgres(found)

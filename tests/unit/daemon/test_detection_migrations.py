@@ -9,7 +9,7 @@ import pytest
 from daemon.apps.detection.advice import manifest_warnings
 from daemon.apps.detection.detect import detect
 from daemon.apps.detection.findings import AppFindings, apply_findings
-from daemon.apps.detection.project import RULES, Draft, Project
+from daemon.apps.detection.project import Draft, Project
 from daemon.deploys.steps.inferred_migration import without_foreign_migration
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest import INFERRED
@@ -126,8 +126,6 @@ def test_a_projects_migrations_become_its_release_command(files, expected):
     assert INFERRED in detected(files)["manifest"]
     assert INFERRED not in detected(files, arguments=None)["manifest"]
     assert manifest(files, database=False).release_command == ""
-    assert manifest(files, rules=5).release_command == ""
-    assert "release_command: " in warnings(files, rules=5)
 
 
 @pytest.mark.parametrize(
@@ -250,7 +248,6 @@ def test_djangos_commands_get_the_settings_of_the_server():
     assert module(django(Procfile="web: python manage.py runserver")) is None
     assert module(django("os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'a' if LIVE else 'b')\n")) is None
     assert module(django(), secrets=["DJANGO_SETTINGS_MODULE"]) is None
-    assert module(django(), rules=5) is None
     fixed = django() | {"manage.py": "os.environ['DJANGO_SETTINGS_MODULE'] = 'conf.settings.dev'\n"}
     assert manifest(fixed).release_command == "python manage.py migrate --noinput --settings conf.settings.live"
 
@@ -273,7 +270,6 @@ def test_a_django_project_that_names_no_settings_gets_its_database_and_a_warning
     files = django("", Procfile="web: bash start.sh") | {"manage.py": "execute_from_command_line(sys.argv)\n"}
     files |= {f"conf/migrations/{number:04}_settings.py": "" for number in range(12)}
     assert manifest(files).has_database
-    assert not manifest(files, rules=5).has_database
     assert "choose among conf.settings.live" in warnings(files)
     assert "choose among" not in warnings(files, secrets=["DJANGO_SETTINGS_MODULE"])
 
@@ -284,7 +280,7 @@ def test_a_start_command_that_migrates_gets_more_time_and_still_fails_early():
     found = draft_deploy(f"# detected in project p1\n{text}", None).manifest
     assert (found.rollout.deadline_s, found.fails_fast) == (300, True)
     assert not draft_deploy(text, None).manifest.fails_fast  # as an app.yaml
-    assert manifest(files, rules=5).rollout.deadline_s == manifest(django()).rollout.deadline_s == 60
+    assert manifest(django()).rollout.deadline_s == 60
 
 
 def test_other_settings_do_not_point_djangos_migration_at_the_owners_database():
@@ -329,9 +325,9 @@ def test_an_app_yaml_gets_the_findings_as_advice():
 
 
 def test_an_app_that_was_moved_to_postgresql_stays_there():
-    findings = AppFindings("{engine: postgres, extensions: [vector]}")
+    findings = AppFindings(database="{engine: postgres, extensions: [vector]}")
     assert manifest(node(), findings=findings).extensions == ("vector",)
-    assert not manifest(node(), findings=findings, database=False).has_database
+    assert manifest(node(), findings=findings, database=False).wants_postgres
 
 
 @pytest.mark.parametrize(
@@ -345,7 +341,7 @@ def test_an_app_that_was_moved_to_postgresql_stays_there():
 )
 def test_only_a_saved_manifest_states_the_kind_and_the_port_that_were_observed(findings, saved):
     for is_saved, expected in ((True, saved), (False, {"kind": "auto"})):
-        draft = Draft("", True, RULES)
+        draft = Draft("", True)
         draft.choose("command", "node bot.js", "")
         draft.choose("kind", "auto", "")
         apply_findings(draft, findings, is_saved=is_saved)

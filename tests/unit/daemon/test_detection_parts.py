@@ -44,8 +44,7 @@ def test_the_server_beside_a_front_end_runs(code: str, root: str) -> None:
     found = manifest(files | {"server/seed.js": LISTENS})
     assert (found.runtime, found.command, found.build) == ("process", "node server/index.js", "npm run build")
     assert found.root == root
-    assert manifest(files, rules=5).runtime == manifest(files, source=Source("site")).runtime == "static"
-    assert "`command: node server/index.js`" in warnings(files, rules=5)
+    assert manifest(files, source=Source("site")).runtime == "static"
 
 
 @pytest.mark.parametrize(
@@ -90,7 +89,6 @@ def test_the_node_packages_of_a_python_app_are_installed_and_built(files, lists,
     found = manifest(files)
     assert (found.install, found.also_install, found.build, found.root) == ("requirements.txt", lists, build, ".")
     assert ("nodejs" in dict(found.packages.versions), warnings(files)) == (bool(lists), "")
-    assert manifest(files, rules=5).also_install == ()
 
 
 def test_a_front_end_is_built_before_django_collects_it() -> None:
@@ -343,8 +341,6 @@ BUN_SERVER = "Bun.serve({ fetch })"
 def test_the_only_entry_point_is_started(files: dict[str, str], command: str, packages: str) -> None:
     found = manifest(files)
     assert (found.command, "".join(dict(found.packages.listed)), kind_of(files)) == (command, packages, "auto")
-    with pytest.raises(UsageError):
-        detected(files, rules=5)
 
 
 @pytest.mark.parametrize("name", ["seed", "seedUsers", "reset-db", "db_reset", "test", "drop_tables", "migrate"])
@@ -384,7 +380,6 @@ def test_an_invalid_entry_point_is_refused(entry: str) -> None:
 )
 def test_a_runtime_that_a_command_names_is_fetched(files: dict[str, str], packages: str) -> None:
     assert "".join(dict(manifest(files).packages.listed)) == packages
-    assert manifest(files, rules=5).packages.listed == ()
 
 
 @pytest.mark.parametrize(

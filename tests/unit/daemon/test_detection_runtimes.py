@@ -1,4 +1,4 @@
-"""Detection chooses versions, uv, Go and the starters, and leaves an earlier app on the first rules."""
+"""Detection chooses versions, uv, Go and the starters."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from daemon.apps.detection.rules import app_names, newest_rules, rules_of
+from daemon.apps.detection.existing_app import app_names
 from daemon.apps.detection.version_syntax import node_range, python_pin, python_range
 from mesh.errors import UsageError
 from scheduler.manifest.version_ranges import parse_range
@@ -118,7 +118,7 @@ def test_an_unusable_or_contradicted_version_gets_a_warning():
 
 def test_uv_installs_a_locked_project_and_its_workspace():
     files = {**pyproject("fastapi[standard]"), "uv.lock": "", "requirements.txt": "fastapi", "main.py": FASTAPI}
-    assert (manifest(files).install, manifest(files, rules=1).install) == ("uv.lock", "requirements.txt")
+    assert manifest(files).install == "uv.lock"
     assert manifest({**files, **pyproject()}).install == "requirements.txt"
     assert manifest({**files, "Procfile": "web: uv run --frozen main.py"}).command == "python main.py"
     found = manifest(
@@ -192,26 +192,15 @@ def test_sessions_in_one_process_get_sticky_and_sveltekit_gets_the_protocol():
     assert dict(manifest(files).env) == {"PROTOCOL_HEADER": "x-forwarded-proto"}
 
 
-def test_the_first_rules_choose_nothing_new_and_print_what_would_change():
+def test_the_choices_hide_secret_values():
     files = {**pyproject("flask", "gunicorn"), "app.py": FLASK, "uv.lock": "", ".python-version": "3.13"}
     files["app.json"] = json.dumps({"env": {"MODE": "live", "API_TOKEN": "hunter2"}})
-    found = manifest(files, rules=1)
-    assert (found.install, found.env, bool(found.packages)) == ("pyproject.toml", (), False)
-    assert "# detection rules" not in detected(files, rules=1)["manifest"]
-    assert "\n# detection rules 6\n" in detected(files)["manifest"]
-    said = warnings(files, rules=1)
-    assert "run `freecloud init`: `versions: {python: 3.13}`, `install: uv.lock`, `env: {MODE: live" in said
-    assert "hunter2" not in said + str(detected(files)["choices"])
-    assert "upgrade every node" in warnings(files, rules=1, newest_rules=1)
-    assert warnings(NODE, rules=1) == ""
-    assert manifest({**NODE, "render.yaml": "a: ["}, rules=1).command == "npm start"
+    assert "hunter2" not in warnings(files) + str(detected(files)["choices"])
 
 
-def test_an_app_keeps_its_rules_unless_it_never_ran():
-    app = {"state": "stable", "previous_stable": None, "healthy": 1}
-    assert [rules_of({**app, "detection": version}, 2) for version in (None, 1, 2, 3)] == [1, 1, 2, 2]
-    assert (rules_of(app, 2), rules_of(None, 2), rules_of(None, 1)) == (1, 2, 1)
-    assert rules_of({**app, "detection": 1, "state": "failed", "healthy": 0}, 2) == 2
-    assert rules_of({**app, "detection": 1, "state": "failed", "healthy": 0, "previous_stable": 3}, 2) == 1
-    assert [newest_rules(level) for level in (None, 22, 23, 24, 25, 26, 27, 30)] == [1, 1, 2, 3, 4, 4, 5, 6]
+def test_a_detected_manifest_has_the_comment_that_the_previous_release_reads():
+    assert "\n# detection rules 6\n" in detected(NODE)["manifest"]
+
+
+def test_the_names_that_an_app_may_have():
     assert app_names("My Shop", "", "worker") == ["my-shop-worker", "my-shop"]

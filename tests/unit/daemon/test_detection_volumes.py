@@ -196,9 +196,6 @@ def test_a_disk_in_the_project_becomes_a_volume_of_a_new_app():
     assert warnings(files) == ""
     assert "`volumes: {disk: {path: var, size: 5G}}`" in advice(files, "command: ./run")
     assert manifest(files, stored={"volumes": "{a: var}"}, arguments=None).volumes == ()  # the stored value stays
-    assert manifest(files, rules=2).volumes == ()
-    assert "run `freecloud init`: `volumes: {disk:" in warnings(files, rules=2)
-    assert "upgrade every node" in warnings(files, rules=2, newest_rules=2)
 
 
 @pytest.mark.parametrize("mount", ["/var/data", "/opt/render/project/src", "/opt/render/project/src/../a", ""])
@@ -222,4 +219,3 @@ def test_a_private_service_becomes_an_app_without_a_url():
         files, process="search"
     )
     assert manifest(files).kind is AppKind.WEB
-    assert detected(files, rules=2)["processes"] == ["web"]

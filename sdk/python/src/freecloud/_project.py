@@ -10,7 +10,6 @@ from typing import Any
 from freecloud._shared.container_app import AUTO, Source
 from freecloud._shared.detection import _is_needed, _project_paths, _read, folder_name
 from freecloud._shared.manifest_file import MANIFEST_BYTES_MAX, find_manifest, why_no_folder
-from freecloud._shared.project import RULES
 from freecloud._shared.text_files import read_text
 from freecloud.errors import UsageError
 
@@ -35,7 +34,7 @@ def locate(source: Path) -> tuple[Path, str | None]:
 
 
 def detection_request(folder: Path, name: str | None, dockerfile: str | None) -> dict[str, Any]:
-    paths = _project_paths(folder, Source("dockerfile", dockerfile) if dockerfile else AUTO, RULES)
+    paths = _project_paths(folder, Source("dockerfile", dockerfile) if dockerfile else AUTO)
     listing = "\0".join(dict.fromkeys(paths))
     request = {"folder": folder_name(folder), "files": [], "listing": listing, "texts": {}}
     return request | {"name": name, "dockerfile": dockerfile}
@@ -45,4 +44,4 @@ def add_texts(request: dict[str, Any], folder: Path, wanted: list[str]) -> None:
     """Add the files that detection asks for. The node gets no file that the deploy would leave out."""
     if unexpected := set(wanted) - (set(request["listing"].split("\0")) - request["texts"].keys()):
         raise UsageError(f"cannot detect the app in {folder}", why=f"the node asked for {min(unexpected)!r}")
-    request["texts"] |= {path: _read(folder / path, is_needed=_is_needed(path, RULES)) for path in wanted}
+    request["texts"] |= {path: _read(folder / path, is_needed=_is_needed(path)) for path in wanted}

@@ -63,4 +63,3 @@ def test_an_unreadable_example_is_a_warning(tmp_path):
 def test_a_key_for_signing_is_generated():
     files = {**package(scripts={"start": "node a.js"}), ".env.example": "JWT_SECRET=abc\nGITHUB_SECRET=\n"}
     assert manifest(files).generated_secrets == ("JWT_SECRET",)
-    assert manifest(files, rules=5).generated_secrets == ()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from freecloud._shared.project import CONTAINER_RULES, Project
+from freecloud._shared.project import Project
 from freecloud.errors import UsageError
 
 DOCKERFILES = ("Dockerfile", "Containerfile", "dockerfile")
@@ -28,16 +28,14 @@ class Source(NamedTuple):
 AUTO, PROCESS_APP = Source("auto"), Source("app")
 
 
-def with_container_hint(error: UsageError, project: Project, newest_rules: int) -> UsageError:
+def with_container_hint(error: UsageError, project: Project) -> UsageError:
     """Add the other ways to deploy a project to the error that explains why it is no process app."""
     flags = [
         f"{file} with {flag}"
         for flag, files in (("--compose", COMPOSE_FILES), ("--dockerfile", DOCKERFILES))
         if (file := project.first(*files))
     ]
-    if flags and newest_rules < CONTAINER_RULES:
-        more = f"upgrade every node, and deploy {' or '.join(flags)}"
-    elif flags:
+    if flags:
         more = f"deploy {' or '.join(flags)}"
     elif error.code == "detect.unknown":
         more = "add a Dockerfile, or deploy a published image with `freecloud deploy --image REF`"

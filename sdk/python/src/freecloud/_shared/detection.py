@@ -36,7 +36,7 @@ def first_file(folder: Path, names: Sequence[str]) -> str:
     return next((name for name in names if (folder / name).is_file()), "")
 
 
-def _project_paths(folder: Path, source: Source, newest_rules: int) -> list[str]:
+def _project_paths(folder: Path, source: Source) -> list[str]:
     """List the files to detect from. A folder is walked only if a process app or render.yaml may be in it."""
     named = [first_file(folder, names) for names in (DOCKERFILES, COMPOSE_FILES, [source.dockerfile])]
     containers = [name for name in named if name]  # these count even if git ignores them
@@ -49,7 +49,7 @@ def _project_paths(folder: Path, source: Source, newest_rules: int) -> list[str]
     except UsageError as error:
         if containers and not is_marked and not source.entry:
             return containers
-        raise with_container_hint(error, Project(containers, {}), newest_rules) from error
+        raise with_container_hint(error, Project(containers, {})) from error
 
 
 def _may_have_app(folder: Path) -> bool:
@@ -64,9 +64,9 @@ def _paths(folder: Path, project: Path) -> list[str]:
     return [file.path.relative_to(folder).as_posix() for file in select(folder, project).files]
 
 
-def _is_needed(path: str, rules: int) -> bool:
+def _is_needed(path: str) -> bool:
     """Return whether a file lists commands or packages, so that a deploy cannot do without all of it."""
-    names = (*MARKERS, "angular.json", ".txt", *(("render.yaml", "render.yml") if rules > 1 else ()))
+    names = (*MARKERS, "angular.json", ".txt", "render.yaml", "render.yml")
     return path.endswith(names) and not path.endswith("runtime.txt")
 
 

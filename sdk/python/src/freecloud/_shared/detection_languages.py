@@ -7,4 +7,4 @@ from freecloud._shared import detection_render_yaml as render_yaml
 from freecloud._shared import detection_starters as starters
 
 MORE_MARKERS = (*render_yaml.FILES, "go.mod", "Pipfile", *starters.LANGUAGES)
-"""The files besides MARKERS by which the current rules recognize a project."""
+"""The files besides MARKERS by which detection recognizes a project."""

@@ -16,16 +16,6 @@ PYTHON_FILES = ("requirements.txt", "pyproject.toml")
 PROCFILES = ("Procfile", "procfile", "Procfile.txt")
 INDEX_FILES = ("index.html", "public/index.html")
 MARKERS = (*PROCFILES, *PYTHON_FILES, "package.json", *INDEX_FILES)
-"""Under the first rules, a project must have one of these files."""
-CONTAINER_RULES = 5
-RULES = OBSERVING_RULES = 6
-"""The version of the current rules. Version 2 adds runtime versions, uv, Go, render.yaml and app.json.
-Version 3 adds the disks and private services of render.yaml. Version 4 may choose the managed PostgreSQL server.
-Version 5 uses the compose file or the Dockerfile of a project in which the earlier ones find no app.
-Version 6 builds every part of a project, and relies on what the node sees when the app runs.
-
-An app keeps the rules with which it was first deployed, so that an upgrade of freecloud does not change how it runs.
-"""
 
 
 class TextsNeeded(Exception):

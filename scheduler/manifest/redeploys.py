@@ -1,0 +1,63 @@
+"""Carries an app's data and secrets from its running release into a manifest that was detected anew. No I/O."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Mapping
+
+from consensus.ledger.records import Release
+from mesh.errors import UsageError
+from scheduler.manifest.flat_yaml import flatten, unflatten
+from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.servers import SERVERS
+
+DATA_KEYS = ("database", "bucket", "volumes", "mounts", "folders", "secrets", *SERVERS)
+"""The keys that connect an app to its data, or to secrets of the mesh. An app's own secrets need no key."""
+
+_URL = "env.DATABASE_URL"
+_SERVER_URL = re.compile(r"(?!sqlite|file)[\w+]+://")
+
+
+def carried_settings(
+    detected: Manifest, flat: Mapping[str, str], base: Release, stored: Collection[str]
+) -> dict[str, str]:
+    """Return the settings of the running release that replace or complete those of a detected manifest.
+
+    Args:
+        flat: The settings of the detected manifest.
+        stored: The keys of the stored settings, which override both.
+    """
+    before, written = decode_manifest(base.manifest), flatten(base.manifest_text)
+    carried = {key: written[key] for key in DATA_KEYS if key in written}
+    if carried.keys() & SERVERS.keys():
+        carried |= {key: value for key, value in written.items() if key.startswith("server_variables.")}
+    if _SERVER_URL.match(written.get(_URL, "")) and _URL not in flat:
+        carried[_URL] = written[_URL]
+    if {each.name for each in before.volumes} <= {each.name for each in detected.volumes}:
+        carried.pop("volumes", None)  # render.yaml may change the size or the path of its disk
+    if "database" in carried and (before.extensions or detected.extensions):
+        added = detected.extensions if before.uses_postgres else ()
+        carried["extensions"] = json.dumps(sorted({*before.extensions, *added}))
+    # A generated value would take the place of the one that the app has.
+    if given := [name for name in detected.generated_secrets if name in (*dict(before.env), *before.secrets)]:
+        carried["generated_secrets"] = json.dumps([name for name in detected.generated_secrets if name not in given])
+        carried |= {f"env.{name}": written[f"env.{name}"] for name in given if f"env.{name}" in written}
+    return {key: value for key, value in carried.items() if key not in stored and value != flat.get(key)}
+
+
+def with_settings(name: str, text: str, settings: Mapping[str, str]) -> str:
+    """Write a detected manifest with other settings. Its comments stay, because some instruct the node."""
+    comments = "".join(f"{line}\n" for line in text.split("\n") if line.startswith("#"))
+    return unflatten(name, {**flatten(text), **settings}) + comments
+
+
+def check_volumes_kept(manifest: Manifest, base: Release) -> None:
+    """Refuse a detected manifest that lacks a volume of the running release, such as one that its image declared."""
+    names = {each.name for each in manifest.volumes}
+    if lost := [each.name for each in decode_manifest(base.manifest).volumes if each.name not in names]:
+        raise UsageError(
+            f"the detected settings would detach the volume {lost[0]} from {base.app}",
+            hint=f"deploy with an app.yaml, or first run `freecloud apps set {base.app} 'volumes={{}}'`",
+            code="app.settings",
+        )

@@ -1,6 +1,6 @@
 """Parses the YAML of a compose file, with anchors, merge keys and the two tags of Compose.
 
-The tree is built from the parser's events, so a tag never constructs an object, and an alias shares its anchor's node.
+The tree is built from the parser's events, because `yaml.compose` refuses an anchor that is defined again.
 Scalars stay text, which keeps `22:22` and `no` from becoming a number and a flag. Messages never quote the file.
 """
 
@@ -15,6 +15,7 @@ import yaml
 from daemon.apps.compose.nodes import OVERRIDE, RESET, Budget, Node
 from daemon.apps.compose.problems import ComposeError, Place, refusal
 from mesh.text_files import STRAY_BYTE, decode_text
+from scheduler.manifest.yaml_reader import YamlMistake, read_events
 
 DEPTH_MAX = 32
 
@@ -27,8 +28,6 @@ _ESCAPES = {ord(char): f"-0nchor{ord(char)}-" for char in "./@+"}
 _ESCAPED = re.compile(r"-0nchor(43|46|47|64)-")
 """libyaml allows fewer characters in an anchor than YAML does. Whatever looks like one is escaped for the parser."""
 
-_UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
-
 
 def decode(content: bytes, file: str) -> str:
     """Return the text of a UTF-8 or UTF-16 file, with Unix line ends. It may contain a `STRAY_BYTE`."""
@@ -40,18 +39,14 @@ def decode(content: bytes, file: str) -> str:
 
 def parse_documents(text: str, file: str, budget: Budget) -> list[Node]:
     """Return the documents of a file that are not empty."""
-    if found := _UNPRINTABLE.search(text):
-        raise refusal(Place(file, text.count("\n", 0, found.start()) + 1), "", "control characters are not allowed")
     escaped = text if _ESCAPED.search(text) else _ANCHOR.sub(lambda found: found[0].translate(_ESCAPES), text)
-    events = yaml.parse(STRAY_BYTE.sub(_STRAY, escaped), Loader=yaml.CSafeLoader)
+    events = read_events(STRAY_BYTE.sub(_STRAY, escaped), DEPTH_MAX)
     events = events if escaped == text else map(_unescaped, events)
     builder = _Builder(events, file, budget)
     try:
-        documents = [builder.node(event, 0) for event in events if isinstance(event, yaml.NodeEvent)]
-    except yaml.MarkedYAMLError as error:
-        raise _syntax_error(error, text, file) from None
-    except UnicodeError:
-        raise refusal(Place(file, 1), "", "invalid YAML: a tag is not valid UTF-8") from None
+        documents = [builder.node(event) for event in events if isinstance(event, yaml.NodeEvent)]
+    except YamlMistake as error:
+        raise refusal(Place(file, error.line), "", str(error), error.hint) from None
     return [document for document in documents if document.value is not None]
 
 
@@ -68,12 +63,10 @@ class _Builder:
         self._budget = budget
         self._anchors: dict[str, Node] = {}
 
-    def node(self, event: yaml.Event, depth: int) -> Node:
+    def node(self, event: yaml.Event) -> Node:
         assert isinstance(event, yaml.NodeEvent) and event.start_mark is not None
         place = Place(self._file, event.start_mark.line + 1)
         self._budget.spend(place)
-        if depth > DEPTH_MAX:
-            raise too_deep(place)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
                 raise refusal(place, "", "the alias has no anchor before it", "put text that starts with * in quotes")
@@ -90,21 +83,21 @@ class _Builder:
                 raise refusal(place, "", "the text is not valid UTF-8", "save the file with that encoding")
             node = Node(None if is_plain and event.value in _NULLS else event.value, place, "", is_plain, tag)
         elif isinstance(event, yaml.SequenceStartEvent):
-            node = Node(list(self._children(depth)), place, tag=tag)
+            node = Node(list(self._children()), place, tag=tag)
         else:
-            node = Node(self._entries(depth), place, tag=tag)
+            node = Node(self._entries(), place, tag=tag)
         if event.anchor is not None:
             self._anchors[event.anchor] = node
         return node
 
-    def _children(self, depth: int) -> Iterator[Node]:
+    def _children(self) -> Iterator[Node]:
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
-            yield self.node(event, depth + 1)
+            yield self.node(event)
 
-    def _entries(self, depth: int) -> dict[str, Node]:
+    def _entries(self) -> dict[str, Node]:
         own: dict[str, Node] = {}
         inherited: dict[str, Node] = {}
-        children = self._children(depth)
+        children = self._children()
         for key, value in zip(children, children, strict=True):
             if not isinstance(key.value, str):
                 raise refusal(key.place, "", "a key must be text", "put text that starts with { or [ in quotes")
@@ -124,20 +117,3 @@ class _Builder:
 
 def too_deep(place: Place) -> ComposeError:
     return refusal(place, "", f"the file is nested deeper than {DEPTH_MAX} levels")
-
-
-def _syntax_error(error: yaml.MarkedYAMLError, text: str, file: str) -> ComposeError:
-    mark, lines = error.problem_mark or error.context_mark, text.removesuffix("\n").split("\n")
-    if mark is not None and mark.line >= len(lines):  # an unclosed quote or bracket is noticed at the end
-        mark = error.context_mark or mark
-    line = min(mark.line if mark else 0, len(lines) - 1)
-    nearby, hint = lines[max(line - 1, 0) : line + 1], ""
-    if "\t" in lines[line][: len(lines[line]) - len(lines[line].lstrip())]:
-        hint = "indent with spaces, not tabs"
-    elif any(each.startswith("```") for each in nearby):
-        hint = "remove the Markdown code fence"
-    elif any("\N{NO-BREAK SPACE}" in each for each in nearby):
-        hint = "replace the non-breaking spaces with normal ones"
-    elif earlier := [number for number, each in enumerate(lines[:line], 1) if ":\N{NO-BREAK SPACE}" in each]:
-        hint = f"replace the non-breaking space on line {earlier[-1]} with a normal one"
-    return refusal(Place(file, line + 1), "", f"invalid YAML: {error.problem or 'syntax error'}", hint)

@@ -41,21 +41,12 @@ def read_toml(project: Project, path: str) -> dict[str, Any]:
 
 def parse_yaml(text: str, path: str) -> dict[str, Any]:
     """Parse a YAML mapping. Every scalar stays text, so 3.10 keeps its zero. An alias shares its anchor's value."""
-    import yaml
+    from scheduler.manifest.yaml_reader import YamlMistake, read_values
 
     try:
-        depth = 0
-        for event in yaml.parse(text, yaml.CBaseLoader):  # libyaml's composer would overflow the stack
-            depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-            if depth > YAML_DEPTH_MAX:
-                raise mistake(path, 1, f"invalid YAML: it is nested deeper than {YAML_DEPTH_MAX} levels")
-        documents = [document for document in yaml.load_all(text, yaml.CBaseLoader) if document]
-    except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        hint = "indent with spaces" if "\t" in "".join(text.split("\n")[line - 1 : line]) else ""
-        raise mistake(path, line, f"invalid YAML: {error.problem}", hint) from error
-    except (yaml.YAMLError, UnicodeError) as error:
-        raise mistake(path, 1, "invalid YAML: it contains a control character") from error
+        documents = [document for document in read_values(text, YAML_DEPTH_MAX) if document]
+    except YamlMistake as error:
+        raise mistake(path, error.line, str(error), error.hint) from error
     if len(documents) > 1 or not all(isinstance(document, dict) for document in documents):
         raise mistake(path, 1, "expected one YAML document with a mapping")
     return merged(documents[0]) if documents else {}

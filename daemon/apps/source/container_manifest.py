@@ -40,7 +40,7 @@ def container_keys(text: str, stored: Mapping[str, str | None], *, is_detected: 
         return None
     from daemon.apps.detection.config_files import parse_yaml
 
-    keys = parse_yaml(text.removeprefix("\ufeff"), "app.yaml")
+    keys = parse_yaml(text, "app.yaml")
     for key in UPLOAD_KEYS:
         if key in stored and (is_detected or key not in keys):
             value = stored[key] or ""

@@ -38,7 +38,7 @@ def lacking_variables(
     source: Path, examples: Mapping[str, str], manifest: str, stored: Mapping[str, str | None], secrets: Collection[str]
 ) -> list[Lacking]:
     """List the variables of the examples that neither the app nor an uploaded `.env` file has."""
-    keys = {**parse_yaml(manifest.removeprefix("\ufeff"), "app.yaml"), **stored}
+    keys = {**parse_yaml(manifest, "app.yaml"), **stored}
     if not takes_variables(keys):
         return []
     given = {*secrets, *given_by(keys)}

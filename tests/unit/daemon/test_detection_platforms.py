@@ -193,7 +193,7 @@ def test_a_docker_service_gives_its_variables_and_an_own_url_rules_out_the_datab
         ("services:\n\t- type: web", "render.yaml:2: invalid YAML"),
         ("# a\nservices: web", "render.yaml:2: services must be a list"),
         ("a: &a [*a]", "render.yaml:1: invalid YAML"),
-        ("[" * 100_000, "render.yaml:1: invalid YAML"),
+        ("[" * 100_000, "render.yaml:1: the file is nested deeper than 30"),
         ("- a", "render.yaml:1: expected one YAML document"),
         ("services:\n- type: web\n  rootDir: ../x", "render.yaml:3: rootDir must be a relative path"),
         ("services:\n- type: web\n  rootDir: gone", "the project has no folder gone"),

@@ -19,7 +19,7 @@ from scheduler.manifest.manifest import (
     encode_manifest,
 )
 from scheduler.manifest.manifest_reader import parse
-from scheduler.manifest.yaml_nodes import TOKENS_MAX, read_tree
+from scheduler.manifest.yaml_nodes import NODES_MAX, read_tree
 
 MINIMAL = "name: web\ncommand: python app.py\n"
 
@@ -96,7 +96,7 @@ MISTAKES = [
     ("", 1, 1, "empty"),
     ("just words", 1, 1, "the manifest must be a mapping"),
     ("- a\n- b", 1, 1, "the manifest must be a mapping"),
-    ("name: web\ncommand: [a", 2, 12, "invalid YAML"),
+    ("name: web\ncommand: [a", 2, 10, "invalid YAML"),
     ("name: web\n\tcommand: x", 2, 1, "tab"),
     ("name: web\ncommand: x\n---\nname: b", 3, 1, "second YAML document"),
     ("name: web\ncommand: a\x07b", 2, 11, "control character"),
@@ -206,7 +206,7 @@ def test_any_text_is_a_manifest_or_a_mistake_at_a_place(text: str) -> None:
 def test_a_manifest_of_endless_small_words_is_refused_early() -> None:
     with pytest.raises(ManifestError, match="too complex") as caught:
         read_tree("command: [" + "a," * 30_000 + "]")
-    assert caught.value.column < 2 * TOKENS_MAX
+    assert caught.value.column < 3 * NODES_MAX
 
 
 @pytest.mark.parametrize(

@@ -66,4 +66,4 @@ def test_a_manifest_is_told_the_lines_that_it_lacks_until_it_has_them(tmp_path):
 
 def test_a_mistake_in_another_file_does_not_stop_a_manifest(tmp_path):
     write(tmp_path, {"render.yaml": "a: ["})
-    assert "render.yaml:2: invalid YAML" in advice(tmp_path, "command: ./run")
+    assert "render.yaml:1: invalid YAML" in advice(tmp_path, "command: ./run")

@@ -7,6 +7,7 @@ import json
 import os
 from pathlib import Path
 
+from freecloud._shared.detection_config_files import YAML_DEPTH_MAX, parse_yaml
 from freecloud.errors import UsageError
 
 NAMES = ("app.yaml", "app.yml")
@@ -26,15 +27,11 @@ def renamed(text: str, name: str) -> str:
 
 
 def with_value(text: str, wanted: str, new: str) -> str:
-    """Replace the value of a top-level key that the manifest has, leaving every other line where it is.
+    """Replace the value of a top-level key that a valid manifest has, leaving every other line where it is."""
+    from freecloud._shared.manifest_yaml_reader import normalized, read_documents
 
-    The text must be a valid manifest, so PyYAML is given nothing that the node's parser would refuse.
-    """
-    import yaml
-
-    text = text.removeprefix("\ufeff")
-    top = yaml.compose(text, yaml.BaseLoader)
-    assert top is not None
+    text = normalized(text)
+    (top,) = read_documents(text, YAML_DEPTH_MAX)
     value = next(value for key, value in top.value if key.value == wanted)
     start, end = value.start_mark.index, value.end_mark.index
     return text[:start] + json.dumps(new) + "\n" * text.count("\n", start, end) + text[end:]
@@ -42,14 +39,8 @@ def with_value(text: str, wanted: str, new: str) -> str:
 
 def asks_for_database(text: str) -> bool:
     """Return whether a valid manifest has `database: true`, names an engine or shares another app's database."""
-    if "database" not in text:
-        return False
-    import yaml
-
-    top = yaml.compose(text.removeprefix("\ufeff"), yaml.BaseLoader)
-    assert top is not None
-    values = [str(value.value) for key, value in top.value if key.value == "database"]
-    return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)
+    value = parse_yaml(text, "app.yaml").get("database", "") if "database" in text else ""
+    return str(value).lower() not in ("false", "no", "off", "null", "~", "")
 
 
 def why_no_folder(path: Path) -> str:

@@ -86,8 +86,9 @@ def _check_certificate(config: Config) -> None:
     """
     if config.api.certificate is not None and config.api.certificate_is_given:
         from daemon.config.certificate_child import read_certificate
+        from mesh.loop.clock import run
 
-        read_certificate(config.api.certificate, config.api.key)
+        run(read_certificate, config.api.certificate, config.api.key)
 
 
 def _run(config: Config, hosted: HostedStart | None) -> None:

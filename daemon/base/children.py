@@ -1,7 +1,6 @@
 """Starts and stops the child processes in which the daemon runs heavy or optional work.
 
-A child's last argument is the descriptor of a pipe that closes when the daemon ends. A child that may not notice the
-end of its standard input passes it to `query.channel.lifeline.die_with`.
+`daemon.base.child_job` is the child's side, and describes the messages.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ def environment_of(environment: Mapping[str, str]) -> dict[str, str]:
     return child_env({name: value for name, value in environment.items() if PASSED_ON.fullmatch(name)})
 
 
-def describe_exit(status: int) -> str:
+def _describe_exit(status: int) -> str:
     return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
 
 
@@ -50,6 +49,7 @@ class Child:
         self.process = process
         self.pipes = process.stdio
         self._failure = failure
+        self._unread = bytearray()
 
     async def send(self, message: object) -> None:
         with suppress(trio.BrokenResourceError):  # the next read reports that the child has ended
@@ -71,19 +71,39 @@ class Child:
         Raises:
             FreecloudError: The child sent an error, or ended without a last message.
         """
-        rest = b""
-        while len(rest) <= LINE_BYTES_MAX and (received := await self.pipes.receive_some()):
-            *lines, rest = (rest + received).split(b"\n")
-            for line in lines:
-                message = self._parse(line)
-                if message.keys() & {"result", "question", "ready"}:
-                    return message
-                on_message(message)
-            await trio.sleep(READ_PAUSE_S)
+        while not (message := await self.receive()).keys() & {"result", "question", "ready"}:
+            on_message(message)
+            if b"\n" not in self._unread:
+                await trio.sleep(READ_PAUSE_S)
+        return message
+
+    async def receive(self) -> Message:
+        """Return the child's next message. A cancellation loses nothing. Raises as `follow` does."""
+        while (end := self._unread.find(b"\n")) < 0:
+            if len(self._unread) > LINE_BYTES_MAX:
+                raise self._failure("its output is too long")
+            await self._read()
+        return self._parse(self._take(end + 1))
+
+    async def receive_bytes(self, length: int) -> bytes:
+        """Return the bytes that the last message has announced. Raises as `follow` does."""
+        while len(self._unread) < length:
+            await self._read()
+        return self._take(length)
+
+    async def _read(self) -> None:
+        if received := await self.pipes.receive_some():
+            self._unread += received
+            return
         with trio.move_on_after(EXIT_S):
             await self.process.wait()
         status = self.process.returncode
-        raise self._failure("its output is too long" if status is None else f"it {describe_exit(status)}")
+        raise self._failure("it closed its output" if status is None else f"it {_describe_exit(status)}")
+
+    def _take(self, length: int) -> bytes:
+        taken = bytes(memoryview(self._unread)[:length])
+        del self._unread[:length]
+        return taken
 
     def _parse(self, line: bytes) -> Message:
         try:
@@ -119,14 +139,14 @@ async def spawn(
         process, lifeline = await _start(program, stderr)
     except OSError as error:
         raise failure(f"it cannot be started: {error.strerror}") from error
+    child = Child(process, failure)
     try:
-        yield Child(process, failure)
+        yield child
     finally:
         process.kill()
         os.close(lifeline)
         with trio.CancelScope(shield=True):
-            for pipe in filter(None, (process.stdio, process.stderr)):
-                await pipe.aclose()
+            await child.pipes.aclose()
             await process.wait()
 
 

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import ipaddress
-import json
 import os
 import ssl
-import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
 
-from daemon.base.child_env import child_env
+import trio
+
+from daemon.base.children import spawn
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
 from mesh.loop.linux_calls import memory_file
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.config.certificate_tool")
+NAME = "the process that loads the API's certificate"
 CHILD_S = 30.0
 
 RENEW_BEFORE_S = 30 * 86_400
@@ -42,26 +43,26 @@ class Certificate:
             return host in self.names or f"*.{host.partition('.')[2]}" in self.names
 
 
-def read_certificate(certificate: Path, key: Path | None) -> tuple[Certificate, ssl.SSLContext]:
-    """Load the owner's certificate. This blocks.
+async def read_certificate(certificate: Path, key: Path | None) -> tuple[Certificate, ssl.SSLContext]:
+    """Load the owner's certificate.
 
     Raises:
         UsageError: A file cannot be used.
         FailedError: The child process failed.
     """
-    found = _run({"certificate": str(certificate), "key": str(key or certificate)})
+    found = await _run({"certificate": str(certificate), "key": str(key or certificate)})
     return found, _context(found, f"cannot use {certificate} as tls_cert")
 
 
-def self_signed_certificate(
+async def self_signed_certificate(
     key_pem: str, stored: Path, required: Sequence[str], hosts: Sequence[str]
 ) -> tuple[Certificate, ssl.SSLContext]:
-    """Load the stored certificate if it is still good and names the required hosts, else create one. This blocks.
+    """Load the stored certificate if it is still good and names the required hosts, else create one.
 
     Raises:
         FailedError: The child process failed.
     """
-    found = _run({"key_pem": key_pem, "stored": str(stored), "required": required, "hosts": hosts})
+    found = await _run({"key_pem": key_pem, "stored": str(stored), "required": required, "hosts": hosts})
     return found, _context(found, f"cannot load {stored}")
 
 
@@ -89,20 +90,9 @@ def _context(certificate: Certificate, what: str) -> ssl.SSLContext:
     return context
 
 
-def _run(request: Mapping[str, object]) -> Certificate:
-    what, stdin = "cannot load the API's certificate", json.dumps(request).encode()
-    try:
-        done = subprocess.run(
-            PROGRAM, input=stdin, capture_output=True, cwd="/", env=child_env(os.environ), timeout=CHILD_S, check=False
-        )
-    except subprocess.TimeoutExpired as error:
-        raise FailedError(what, why=f"the helper process did not finish within {CHILD_S:.0f} s") from error
-    except OSError as error:
-        raise FailedError(what, why=f"the helper process did not start: {error.strerror}") from error
-    if done.returncode != 0:
-        last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise FailedError(what, why=f"the helper process exited with status {done.returncode} {last_line}".strip())
-    answer = json.loads(done.stdout)
-    if "what" in answer:
-        raise UsageError(answer["what"], why=answer["why"], hint=answer["hint"])
-    return Certificate(**answer)
+async def _run(job: Mapping[str, object]) -> Certificate:
+    with trio.move_on_after(CHILD_S):
+        async with spawn(PROGRAM, NAME, stderr=None) as child:
+            await child.send(job)
+            return Certificate(**(await child.receive())["result"])
+    raise FailedError(f"{NAME} failed", why=f"it did not finish within {CHILD_S:.0f} s")

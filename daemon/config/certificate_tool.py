@@ -1,20 +1,18 @@
 """A child process that checks or creates the API's certificate and exits. The daemon never imports this module,
 because `cryptography.x509` would add 3 MiB to every node.
 
-It reads one JSON object from stdin and writes one to stdout:
+It uses the messages of `daemon.base.child_job`, with one of two jobs:
 
     {"certificate": PATH, "key": PATH}                 read the owner's files
     {"key_pem", "stored": PATH, "required", "hosts"}   keep the stored self-signed certificate, or create one
 
-The answer has the fields of `certificate_child.Certificate`, or {"what", "why", "hint"} for an error.
+The result has the fields of `certificate_child.Certificate`.
 """
 
 from __future__ import annotations
 
-import json
 import re
 import stat
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -27,7 +25,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
-from daemon.config.certificate_child import RENEW_BEFORE_S
+from daemon.base.child_job import run_job
+from daemon.config.certificate_child import NAME, RENEW_BEFORE_S
 from mesh.errors import UsageError
 from mesh.security.self_signed import create_certificate, general_name
 from mesh.text_files import decode_text
@@ -145,17 +144,11 @@ def _answer(chain: Sequence[x509.Certificate], key_pem: str) -> dict[str, Any]:
     }
 
 
-def main() -> None:
-    request = json.load(sys.stdin)
-    try:
-        if "certificate" in request:
-            answer = read_owners_files(Path(request["certificate"]), Path(request["key"]))
-        else:
-            answer = self_signed(request["key_pem"], Path(request["stored"]), request["required"], request["hosts"])
-    except UsageError as error:
-        answer = {"what": error.what, "why": error.why, "hint": error.hint}
-    json.dump(answer, sys.stdout)
+def run(job: dict[str, Any]) -> dict[str, Any]:
+    if "certificate" in job:
+        return {"result": read_owners_files(Path(job["certificate"]), Path(job["key"]))}
+    return {"result": self_signed(job["key_pem"], Path(job["stored"]), job["required"], job["hosts"])}
 
 
 if __name__ == "__main__":
-    main()
+    run_job(run, NAME)

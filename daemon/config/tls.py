@@ -167,9 +167,7 @@ class ApiTls:
         due_s = float("inf")
         if settings.certificate is not None:
             try:
-                self.certificate, self._context = await trio.to_thread.run_sync(
-                    read_certificate, settings.certificate, settings.key, abandon_on_cancel=True
-                )
+                self.certificate, self._context = await read_certificate(settings.certificate, settings.key)
                 self.is_self_signed = False
             except (UsageError, FailedError) as error:
                 instead = "a self-signed" if self.is_self_signed else "the previous"
@@ -202,9 +200,7 @@ class ApiTls:
         names = [split_name(name)[0] for name in self._config.api.names]
         hosts += [f"*.{name}" for name in names if re.fullmatch(r".+\.[a-z][a-z0-9-]*", name)]  # for websites
         key_pem = derive_key_pem(self._identity)
-        certificate, self._context = await trio.to_thread.run_sync(
-            self_signed_certificate, key_pem, self._stored, required, hosts, abandon_on_cancel=True
-        )
+        certificate, self._context = await self_signed_certificate(key_pem, self._stored, required, hosts)
         self.certificate = certificate
         return certificate
 

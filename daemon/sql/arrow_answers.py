@@ -17,7 +17,7 @@ import trio
 from daemon.base.children import Child, spawn
 from daemon.documents.database import QueryResult
 from daemon.sql.queries import Query, carry_out
-from mesh.errors import ExhaustedError, FailedError, UsageError
+from mesh.errors import ExhaustedError
 from query.errors import SqlError
 from query.prepared import ResultColumn
 
@@ -40,25 +40,17 @@ async def answer_in_arrow(socket: Path, query: Query, give: Callable[[bytes], Aw
     """
     columns: list[ResultColumn] = []
     async with _writer() as writer:
-        if (await _ask(writer, None))[0] != b"+":
-            hint = "install freecloud with the `arrow` extra on that node, or request JSON or CSV"
-            raise UsageError(
-                "this node cannot return results in Arrow format",
-                why="pyarrow is not installed",
-                hint=hint,
-                code="accept",
-            )
+        await writer.send({})
+        await writer.wait_ready()
 
         async def take(part: QueryResult) -> None:
             told = [(a["name"], a["type"], b.typmod) for a, b in zip(part["columns"] or (), columns, strict=False)]
-            sign, reply = await _ask(writer, (part["columns"] and told, part["rows"], part["tag"] is not None))
-            if sign != b"+":
-                raise SqlError(
-                    "22000",
-                    reply.decode(),
-                    hint="cast the column to text; the statement's changes may have been committed",
-                )
-            await give(reply)
+            await writer.send((part["columns"] and told, part["rows"], part["tag"] is not None))
+            reply = await writer.receive()
+            if "invalid" in reply:
+                hint = "cast the column to text; the statement's changes may have been committed"
+                raise SqlError("22000", reply["invalid"], hint=hint)
+            await give(await writer.receive_bytes(reply["bytes"]))
 
         await carry_out(socket, replace(query, settings=(*query.settings, *STYLES)), take, {}, columns.extend)
 
@@ -74,14 +66,3 @@ async def _writer() -> AsyncIterator[Child]:
             yield child
     finally:
         _turns.release()
-
-
-async def _ask(writer: Child, part: object) -> tuple[bytes, bytes]:
-    """The sign of its reply, and the rest."""
-    await writer.send(part)
-    reply = bytearray()
-    while len(reply) < 5 + int.from_bytes(reply[1:5]):
-        if not (piece := await writer.pipes.receive_some()):
-            raise FailedError("the Arrow writer process exited", hint="see this node's daemon.log")
-        reply += piece
-    return bytes(reply[:1]), bytes(reply[5:])

@@ -1,11 +1,11 @@
 """A child process that orders one certificate by ACME and exits. The daemon never imports this module.
 
-The two exchange lines of JSON on stdin and stdout:
+It uses the messages of `daemon.base.child_job`:
 
     daemon: {"name", "directory", "email", "ca_bundle", "account_key", "seconds", "by_dns"}
-    child:  {"token", "answer"}                      unless the authority has validated the name recently
+    child:  {"question": {"token", "answer"}}        unless the authority has validated the name recently
     daemon: {}                                       once every node, or every name server, has the answer
-    child:  {"pem", "not_before_ms", "not_after_ms"} or {"problem", "detail", "retry_after_ms"}
+    child:  {"result": {"pem", "not_before_ms", "not_after_ms"} or {"problem", "detail", "retry_after_ms"}}
 
 The challenge is DNS-01 if "by_dns" is true, and otherwise HTTP-01.
 
@@ -14,13 +14,9 @@ Source: RFC 8555.
 
 from __future__ import annotations
 
-import json
 import os
-import queue
 import re
 import ssl
-import sys
-import threading
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -34,6 +30,7 @@ from josepy.jwa import ES256
 from josepy.jwk import JWKEC
 from requests.adapters import HTTPAdapter
 
+from daemon.base import child_job
 from daemon.version import VERSION
 from mesh.loop.linux_calls import memory_file
 from mesh.security.https_trust import with_common_rules
@@ -57,9 +54,8 @@ class _Adapter(HTTPAdapter):
 class Session:
     """One conversation with the certificate authority."""
 
-    def __init__(self, request: dict[str, Any], replies: queue.Queue[bytes]) -> None:
+    def __init__(self, request: dict[str, Any]) -> None:
         self._request = request
-        self._replies = replies
         self._key = JWKEC.load(request["account_key"].encode())
         self._network = client.ClientNetwork(self._key, alg=ES256, user_agent=f"freecloud/{VERSION}", timeout=REQUEST_S)
         self._network.session.mount("https://", _Adapter())
@@ -111,8 +107,8 @@ class Session:
         if not offered:
             raise errors.Error(f"the certificate authority offers no {kind.typ.upper()} challenge")
         response, answer = offered[0].chall.response_and_validation(self._key)
-        _send({"token": offered[0].chall.encode("token"), "answer": answer})
-        self._replies.get()
+        child_job.send(question={"token": offered[0].chall.encode("token"), "answer": answer})
+        next(child_job.messages())
         if offered[0].status == messages.STATUS_PENDING:  # an earlier attempt may have started the validation
             acme.answer_challenge(offered[0], response)
 
@@ -143,31 +139,15 @@ def describe(error: Exception, directory: str) -> tuple[str, str]:
     return "failed", str(error) or type(error).__name__
 
 
-def _send(message: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(message) + "\n")
-    sys.stdout.flush()
-
-
-def _read_input(lines: queue.Queue[bytes]) -> None:
-    """Pass on the daemon's lines, and exit when the daemon is gone: nothing could store the certificate."""
-    with os.fdopen(os.dup(0), "rb") as pipe:
-        for line in pipe:
-            lines.put(line)
-    os._exit(1)
-
-
-def main() -> None:
-    lines: queue.Queue[bytes] = queue.Queue()
-    threading.Thread(target=_read_input, args=(lines,), daemon=True).start()
-    request = json.loads(lines.get())
-    session = Session(request, lines)
+def run(job: dict[str, Any]) -> dict[str, Any]:
+    session = Session(job)
     try:
-        _send(session.order())
+        return {"result": session.order()}
     except Exception as error:
-        problem, detail = describe(error, request["directory"])
+        problem, detail = describe(error, job["directory"])
         detail = "".join(char if char.isprintable() else " " for char in detail[:DETAIL_CHARACTERS_MAX])
-        _send({"problem": problem, "detail": detail, "retry_after_ms": session.retry_after_ms})
+        return {"result": {"problem": problem, "detail": detail, "retry_after_ms": session.retry_after_ms}}
 
 
 if __name__ == "__main__":
-    main()
+    child_job.run_job(run, "the ACME client")

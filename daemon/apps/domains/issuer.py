@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import sys
 from typing import Any
@@ -29,7 +28,7 @@ from daemon.apps.domains.renewal import (
     Issued,
     failure,
 )
-from daemon.base.children import Child, spawn
+from daemon.base.children import spawn
 from daemon.base.clock import deadline_in
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import FailedError, FreecloudError
@@ -46,7 +45,7 @@ CLEAN_UP_S = 20.0
 DNS_CHILD_S = DNS_ATTEMPT_MS / 1000 - 2 * PROPOSE_S - CLEAN_UP_S
 PROPAGATION_S = DNS_CHILD_S - CHILD_S
 
-MESSAGE_BYTES_MAX = 48 * 1024
+CHAIN_BYTES_MAX = 48 * 1024
 CHALLENGE_CHARACTERS_MAX = 512
 
 
@@ -125,17 +124,24 @@ class Issuer:
         }
         with trio.move_on_after(limit_s):
             async with spawn(PROGRAM, "the ACME client", stderr=None) as child:
-                message = await _exchange(child, request)
-                while "token" in message:
-                    if len(message["answer"]) > CHALLENGE_CHARACTERS_MAX:
-                        raise FailedError(f"the ACME challenge is longer than {CHALLENGE_CHARACTERS_MAX} characters")
-                    token = message["token"] if self._login is None else ""  # nodes serve no answer without a token
-                    await self._propose(for_domains(SetChallenge(order.name, order.index, token, message["answer"])))
-                    if self._login is not None and (problem := await self._add_text(self._login, message["answer"])):
+                await child.send(request)
+                while challenge := (message := await child.receive()).get("question"):
+                    if problem := await self._publish(order, challenge["token"], challenge["answer"]):
                         return problem
-                    message = await _exchange(child, {})
-                return message
+                    await child.send({})
+            result: dict[str, Any] = message["result"]
+            if len(result.get("pem", "")) > CHAIN_BYTES_MAX:
+                raise FailedError(f"the certificate chain is larger than {CHAIN_BYTES_MAX >> 10} KiB")
+            return result
         raise FailedError(f"the certificate authority did not finish the order within {limit_s:.0f} s")
+
+    async def _publish(self, order: Order, token: str, answer: str) -> dict[str, Any] | None:
+        """Publish the answer to a challenge. Return the problem if that fails."""
+        if len(answer) > CHALLENGE_CHARACTERS_MAX:
+            raise FailedError(f"the ACME challenge is longer than {CHALLENGE_CHARACTERS_MAX} characters")
+        served_token = token if self._login is None else ""  # nodes serve no answer without a token
+        await self._propose(for_domains(SetChallenge(order.name, order.index, served_token, answer)))
+        return None if self._login is None else await self._add_text(self._login, answer)
 
     async def _add_text(self, login: DnsName, value: str) -> dict[str, Any] | None:
         """Publish the answer to a DNS-01 challenge. Return the problem if that fails."""
@@ -169,17 +175,3 @@ class Issuer:
 
 def _problem(kind: str, detail: str, retry_after_ms: int = 0) -> dict[str, Any]:
     return {"problem": kind, "detail": detail, "retry_after_ms": retry_after_ms}
-
-
-async def _exchange(child: Child, request: dict[str, Any]) -> dict[str, Any]:
-    """Send one line to the client and return its next line."""
-    await child.send(request)
-    line = b""
-    while not line.endswith(b"\n"):
-        if not (piece := await child.pipes.receive_some(MESSAGE_BYTES_MAX)):
-            raise FailedError("the ACME client exited unexpectedly", hint="see the leader's daemon log")
-        line += piece
-        if len(line) > MESSAGE_BYTES_MAX:
-            raise FailedError(f"the certificate chain is larger than {MESSAGE_BYTES_MAX >> 10} KiB")
-    message: dict[str, Any] = json.loads(line)
-    return message

@@ -1,6 +1,6 @@
 """The child process that resolves and installs conda-forge packages with py-rattler, which needs asyncio and 200 MB.
 
-Its argument is the descriptor of a pipe that closes when the daemon ends. It exchanges JSON lines with the daemon:
+It uses the messages of `daemon.base.child_job`:
 
     daemon   {"task": "resolve" or "install", "mirror": URL or "", ...the arguments of that function}
     process  {"progress": TEXT}, any number of times; then {"result": ...} or {"error": ...}
@@ -11,26 +11,16 @@ It runs no code from a package.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import re
-import sys
-import threading
 import warnings
 from typing import Any
 
 from daemon.apps.packages.errors import CONFLICT, DAMAGED, UNREACHABLE
+from daemon.base.child_job import progress, run_job
 from mesh.errors import FailedError, FreecloudError, UnavailableError, UsageError
-from query.channel.lifeline import die_with
 
 CAUSE_CHARACTERS_MAX = 600
-
-_WRITING = threading.Lock()
-
-
-def send(message: dict[str, Any]) -> None:
-    with _WRITING:
-        print(json.dumps(message), flush=True)  # noqa: T201
 
 
 def explain(error: Exception, source: str) -> FreecloudError:
@@ -65,23 +55,20 @@ async def work(request: dict[str, Any]) -> object:
     channel = Channel(mirror or "conda-forge")
     if request.pop("task") == "resolve":
         return await resolving.resolve(channel, **request)
-    return await installing.install(channel, lambda text: send({"progress": text}), **request)
+    return await installing.install(channel, progress, **request)
 
 
-def main() -> None:
-    die_with(int(sys.argv[1]))
+def run(job: dict[str, Any]) -> dict[str, Any]:
     warnings.simplefilter("ignore")  # standard error is discarded, and standard output belongs to the protocol
     os.umask(0o022)
-    request = json.loads(sys.stdin.buffer.readline())
-    source = "the package mirror" if request["mirror"] else "conda-forge"
+    source = "the package mirror" if job["mirror"] else "conda-forge"
     try:
-        send({"result": asyncio.run(work(request))})
-    except Exception as caught:
-        error = caught if isinstance(caught, FreecloudError) else explain(caught, source)
-        fields = {"what": error.what, "why": error.why, "hint": error.hint}
-        send({"error": {"code": error.stable_code, "kind": error.kind.value, **fields}})
-    os._exit(0)  # other downloads may still be waiting
+        return {"result": asyncio.run(work(job))}
+    except FreecloudError:
+        raise
+    except Exception as error:
+        raise explain(error, source) from error
 
 
 if __name__ == "__main__":
-    main()
+    run_job(run, "the package installer")

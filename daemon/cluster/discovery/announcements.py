@@ -24,13 +24,6 @@ def announced_name(mesh_id: MeshId, node_id: NodeId, address: str, nonce: bytes)
     return (nonce + digest).hex()
 
 
-def split_report(line: bytes) -> tuple[str, str]:
-    """Return the name and address in the mDNS process's line `NAME HOST PORT`. Only `announcer_of` validates them."""
-    name, _, rest = line.decode("ascii", "replace").partition(" ")
-    host, _, port = rest.partition(" ")
-    return name, f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def announcer_of(name: str, address: str, mesh_id: MeshId, candidates: Iterable[NodeId]) -> NodeId | None:
     """Return the member that announces this name at this address, or None if it is none of the candidates."""
     try:

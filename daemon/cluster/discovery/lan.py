@@ -8,14 +8,13 @@ address is only a hint for the dialer: the TLS handshake verifies the node.
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from collections.abc import Callable, Sequence
 
 import trio
 
 from daemon.base.children import Message, spawn
-from daemon.cluster.discovery.announcements import NONCE_BYTES, announced_name, announcer_of, split_report
+from daemon.cluster.discovery.announcements import NONCE_BYTES, announced_name, announcer_of
 from daemon.cluster.discovery.interfaces import Interface, ip_of, join_host_port, list_interfaces
 from daemon.config.config import split_address
 from gossip.events import HeardAt, RecordChanged
@@ -37,10 +36,8 @@ START_AFTER_MOVING_S = 2.0
 CHECK_S = 2.0
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 INTERFACES_MAX = 8
-LINE_BYTES_MAX = 256
-READ_BYTES = 4096
-READ_PAUSE_S = 0.1
-"""The pause after each read from the mDNS process, so that a flood of announcements cannot occupy the daemon."""
+REPORT_PAUSE_S = 0.002
+"""The pause after each report of the mDNS process, so that a flood of announcements cannot occupy the daemon."""
 
 
 def lan_interfaces(listen: str, present: Sequence[Interface]) -> list[Interface]:
@@ -122,29 +119,14 @@ class LanDiscovery:
         interfaces = lan_interfaces(self._listen, list_interfaces())
         if not interfaces:
             return
-        async with spawn(PROGRAM, "the mDNS process", stderr=subprocess.PIPE) as child:
-            assert child.process.stderr is not None
+        async with spawn(PROGRAM, "the mDNS process") as child:
             self._log(f"searching for missing nodes by mDNS on {', '.join(each.name for each in interfaces)}")
-            await child.send(self._announcements(interfaces))
-            if not await self._read_reports(child.pipes, interfaces):
-                errors = b""
+            await child.send({"announcements": self._announcements(interfaces)})
+            while self._missing() and lan_interfaces(self._listen, list_interfaces()) == interfaces:
                 with trio.move_on_after(CHECK_S):
-                    errors = bytes(await child.process.stderr.receive_some(READ_BYTES))
-                lines = errors.decode(errors="replace").strip().splitlines()
-                raise FailedError("the mDNS process ended", why=lines[-1][:LINE_BYTES_MAX] if lines else "")
-
-    async def _read_reports(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
-        """Read the mDNS process's reports until the search is over. Return False if the process exits first."""
-        rest = b""
-        while self._missing() and lan_interfaces(self._listen, list_interfaces()) == interfaces:
-            with trio.move_on_after(CHECK_S):
-                while received := await output.receive_some(READ_BYTES):
-                    *lines, rest = (rest[:LINE_BYTES_MAX] + received).split(b"\n")
-                    for line in lines:
-                        self._handle_report(line)
-                    await trio.sleep(READ_PAUSE_S)
-                return False
-        return True
+                    while True:
+                        self._handle_report(**await child.receive())
+                        await trio.sleep(REPORT_PAUSE_S)
 
     def _announcements(self, interfaces: Sequence[Interface]) -> list[Message]:
         port = split_address(self._listen)[1]
@@ -155,8 +137,7 @@ class LanDiscovery:
             announcements.append({"name": name, "interface": interface.name, "host": str(ip), "port": port})
         return announcements
 
-    def _handle_report(self, line: bytes) -> None:
-        name, address = split_report(line)
+    def _handle_report(self, name: str, address: str) -> None:
         node_id = announcer_of(name, address, self._mesh_id, self._not_alive())
         if node_id is not None:
             self._hint(node_id, address)

@@ -1,19 +1,18 @@
 """The child process that runs zeroconf, which is too large for the daemon.
 
-It reads one line of JSON with what to announce: `[{"name", "interface", "host", "port"}, ...]`. It then prints a line
-`NAME HOST PORT` for each announcement that it hears, until its standard input closes. It gets no ids and no keys.
+It gets no ids and no keys, and uses the messages of `daemon.base.child_job`:
+
+    daemon   {"announcements": [{"name", "interface", "host", "port"}, ...]}
+    child    {"name", "address"}       for each announcement that it hears
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
-import os
 import re
 import resource
 import socket
-import sys
 from contextlib import suppress
 from itertools import count
 from typing import Any
@@ -21,8 +20,10 @@ from typing import Any
 from zeroconf import ServiceStateChange
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
+from daemon.base.child_job import run_job, send
 from daemon.cluster.discovery.announcements import HASH_BYTES, NONCE_BYTES, SERVICE_TYPE
 from mesh.backoff import delay_s
+from mesh.errors import FailedError
 
 NAME = re.compile(rf"([0-9a-f]{{{2 * (NONCE_BYTES + HASH_BYTES)}}})\.{re.escape(SERVICE_TYPE)}")
 
@@ -80,32 +81,22 @@ async def report(mdns: AsyncZeroconf, service: str) -> None:
     info = AsyncServiceInfo(SERVICE_TYPE, service)
     if await info.async_request(mdns.zeroconf, LOOKUP_MS):
         for host in info.parsed_addresses()[:ADDRESSES_MAX]:
-            os.write(sys.stdout.fileno(), f"{found[1]} {host} {info.port}\n".encode())
+            send(name=found[1], address=f"[{host}]:{info.port}" if ":" in host else f"{host}:{info.port}")
 
 
-async def run(announcements: list[dict[str, Any]]) -> None:
-    """Serve until standard input closes, or until no interface is left that can be used."""
-    daemon_ended = asyncio.Event()
-    asyncio.get_running_loop().add_reader(sys.stdin.fileno(), daemon_ended.set)
-    serving = asyncio.gather(*(serve(**each) for each in announcements), return_exceptions=True)
-    serving.add_done_callback(lambda _: daemon_ended.set())
-    await daemon_ended.wait()
-    asyncio.get_running_loop().remove_reader(sys.stdin.fileno())
-    if serving.done():
-        sys.exit(str(serving.result()[0]))
-    serving.cancel()
-    with suppress(asyncio.CancelledError):
-        await serving
+async def serve_all(announcements: list[dict[str, Any]]) -> str:
+    """Serve until no interface is left that can be used, and return why the first has failed."""
+    errors = await asyncio.gather(*(serve(**each) for each in announcements), return_exceptions=True)
+    return str(errors[0])
 
 
-def main() -> None:
+def run(job: dict[str, Any]) -> dict[str, Any]:
     logging.disable()  # zeroconf logs malformed packets, whose text comes from the LAN
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
     if hard == resource.RLIM_INFINITY or hard > MEMORY_BYTES_MAX:
         resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, hard))
-    if line := sys.stdin.readline():
-        asyncio.run(run(json.loads(line)))
+    raise FailedError("the mDNS process ended", why=asyncio.run(serve_all(job["announcements"])))
 
 
 if __name__ == "__main__":
-    main()
+    run_job(run, "the mDNS process")

@@ -11,8 +11,7 @@ import trio
 
 from daemon.base.changes import ChangeSignal
 from daemon.base.children import Child, spawn
-from daemon.edge.standalone.child import FAILED, FOUND, HEAD, REQUEST_S
-from mesh.errors import UnavailableError
+from mesh.errors import FreecloudError, UnavailableError
 from storage.backends.base import OBJECT_BYTES_MAX
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.edge.standalone.child")
@@ -20,6 +19,7 @@ PROGRAM = (sys.executable, "-P", "-m", "daemon.edge.standalone.child")
 IDLE_S = 15.0
 """Starting a child takes seconds on a tenth of a CPU, so one child serves the index, the sources and the builds."""
 
+REQUEST_S = 30.0
 SILENT_S = REQUEST_S + 30.0
 
 
@@ -61,7 +61,7 @@ class Downloads:
             try:
                 if self._child is None:
                     self._child = await self._stack.enter_async_context(spawn(PROGRAM, "the bucket's reader"))
-                    await self._child.send({"location": self._variable})
+                    await self._child.send({"location": self._variable, "request_s": REQUEST_S})
                 child = self._child
                 await child.send({"names": [name.hex() for name in names]})
                 while left:
@@ -81,28 +81,18 @@ class Downloads:
 
 async def _next_object(child: Child) -> bytes | None:
     with trio.move_on_after(SILENT_S):
-        status, length = HEAD.unpack(await _receive(child, HEAD.size))
-        if length > OBJECT_BYTES_MAX:
-            raise _failed("its reader's output is not valid")
-        body = await _receive(child, length)
-        if status == FAILED:
-            raise _failed(body.decode(errors="replace"))
-        return body if status == FOUND else None
-    raise _failed(f"it did not respond within {SILENT_S:.0f} s")
-
-
-async def _receive(child: Child, length: int) -> bytes:
-    pieces = []
-    while length:
         try:
-            piece = await child.pipes.receive_some(length)
-        except trio.ClosedResourceError:  # the node is stopping
-            piece = b""
-        if not piece:
-            raise _failed("its reader has ended")
-        pieces.append(piece)
-        length -= len(piece)
-    return b"".join(pieces)
+            reply = await child.receive()
+            if "missing" in reply:
+                return None
+            if reply["bytes"] <= OBJECT_BYTES_MAX:
+                return await child.receive_bytes(reply["bytes"])
+        except FreecloudError as error:
+            raise _failed(error.why or error.what) from error
+        except trio.ClosedResourceError as error:
+            raise _failed("this node is stopping") from error
+        raise _failed(f"an object has more than {OBJECT_BYTES_MAX} bytes")
+    raise _failed(f"it did not respond within {SILENT_S:.0f} s")
 
 
 def _failed(why: str) -> UnavailableError:

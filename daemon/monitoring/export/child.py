@@ -1,15 +1,12 @@
 """The child process that sends this node's telemetry to external destinations.
 
-Its argument is the descriptor of a pipe that closes when the daemon ends. It gets the destinations, with their secrets,
-through standard input. See `daemon.monitoring.export.wire` for the messages.
+It gets the destinations, with their secrets, through standard input. See `daemon.monitoring.export.wire` for the
+messages.
 """
 
 from __future__ import annotations
 
-import ctypes
 import json
-import os
-import resource
 import sys
 import threading
 import time
@@ -18,18 +15,19 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from daemon.base.child_job import PR_SET_DUMPABLE
+from daemon.base.child_job import exit_with_error, run_job, send
 from daemon.monitoring.export.accounts import Progress
 from daemon.monitoring.export.destinations import Destination, from_json
 from daemon.monitoring.export.lanes import Lane, deliver, describe_bug, sink_module
 from daemon.monitoring.export.logs import LogTailer
 from daemon.monitoring.export.sinks.base import Delivery, Sink
-from daemon.monitoring.export.wire import FLUSH_S, Message, to_item, to_line
+from daemon.monitoring.export.wire import FLUSH_S, Message, to_item
 from mesh.errors import UsageError
-from query.channel.lifeline import die_with
 
 if TYPE_CHECKING:
     from daemon.monitoring.export.logs import LogTailer
+
+NAME = "the export process"
 
 BATCHES_S = 10.0
 """An attempt starts no further request after this long, so that it ends before the daemon gives up on it."""
@@ -40,11 +38,11 @@ class Child:
         self._lanes: dict[tuple[str, str], Lane] = {}
         self._configuration: Message = {}
         self._destinations: dict[str, Destination] = {}  # by key
-        self._writing = threading.Lock()
 
-    def serve(self) -> None:
+    def serve(self, configuration: Message) -> None:
         """Follow the daemon's messages until it says stop, and then flush the queues."""
-        for line in sys.stdin.buffer:
+        self._configure(configuration)
+        for line in sys.stdin:
             message = json.loads(line)
             if "stop" in message:
                 break
@@ -62,11 +60,6 @@ class Child:
             lane.flush()
         for lane in self._lanes.values():
             lane.join(deadline - time.monotonic())
-
-    def write(self, message: Message) -> None:
-        with self._writing:
-            sys.stdout.buffer.write(to_line(message))
-            sys.stdout.buffer.flush()
 
     def _configure(self, message: Message) -> None:
         self._configuration, before = message, self._destinations
@@ -86,7 +79,7 @@ class Child:
 
     def _start_lane(self, destination: Destination, signal: str) -> Lane:
         def report(progress: Progress) -> None:
-            self.write({"progress": asdict(progress), "key": destination.key, "signal": signal})
+            send(progress=asdict(progress), key=destination.key, signal=signal)
 
         lane = Lane(self._open(destination, signal), self._tailer(destination) if signal == "logs" else None, report)
         lane.start()
@@ -111,38 +104,20 @@ class Child:
                 with closing(self._open(destination, signal)) as sink:
                     delivery = deliver(sink, items, time.monotonic() + BATCHES_S)
         except UsageError as error:
-            self.write({"attempt": message["attempt"], "invalid": [error.what, error.why, error.hint]})
+            send(attempt=message["attempt"], invalid=[error.what, error.why, error.hint])
             return
         except Exception as error:
             delivery = Delivery(retry=tuple(range(len(items))), error=describe_bug(error))
         if items and delivery == Delivery() and (lane := self._lanes.get((destination.key, signal))):
             lane.retry_now()
-        self.write({"attempt": message["attempt"], "delivery": asdict(delivery)})
+        send(attempt=message["attempt"], delivery=asdict(delivery))
 
 
-def prepare_process() -> None:
-    """End with the daemon, and keep secrets out of core dumps."""
-    die_with(int(sys.argv[1]))
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    if ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) != 0:  # the limit does not apply to piped core dumps
-        sys.exit("cannot disable core dumps")
-
-
-def main() -> None:
-    prepare_process()
-    child = Child()
-
-    def crash(error: BaseException) -> None:
-        child.write({"crash": describe_bug(error)})
-        os._exit(1)
-
-    threading.excepthook = lambda failure: crash(failure.exc_value or RuntimeError())
-    try:
-        child.serve()
-    except Exception as error:
-        crash(error)
-    os._exit(0)  # a thread may be waiting for a destination
+def run(configuration: Message) -> Message:
+    threading.excepthook = lambda failure: exit_with_error(failure.exc_value or RuntimeError(), NAME)
+    Child().serve(configuration)
+    return {"result": {}}
 
 
 if __name__ == "__main__":
-    main()
+    run_job(run, NAME)

@@ -5,7 +5,6 @@ See `daemon.monitoring.export.wire` for the messages.
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,15 +13,14 @@ from math import inf
 
 import trio
 
-from daemon.base.children import describe_exit, spawn
+from daemon.base.children import Child, spawn
 from daemon.monitoring.export.wire import FLUSH_S, Message, to_line
 from mesh.backoff import Backoff
-from mesh.errors import FailedError
+from mesh.errors import FailedError, FreecloudError
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.monitoring.export.child")
 
 OUTBOX_BYTES_MAX = 2 << 20
-LINE_BYTES_MAX = 64 * 1024
 ATTEMPTS_AT_ONCE = 32
 
 IDLE_S = 3.0
@@ -134,20 +132,17 @@ class ExportProcess:
     async def _run_once(self) -> str:
         """Run one process to its end. Return the cause of a failure, or ""."""
         self._cause, self._configured, self._was_stopped = "", None, False
-        process = None
         try:
             async with spawn(self._program or PROGRAM, self._name) as child, trio.open_nursery() as nursery:
-                process, shield = child.process, trio.CancelScope(shield=True)
+                shield = trio.CancelScope(shield=True)
                 nursery.start_soon(self._close_when_cancelled, shield)
                 with shield:
-                    await self._converse(process, shield)
+                    await self._converse(child, shield)
                 shield.shield = False
                 nursery.cancel_scope.cancel()
         except FailedError as error:
             self._cause = str(error)
         finally:
-            if process and process.returncode is not None and not self._cause and not self._was_stopped:
-                self._cause = f"{self._name} {describe_exit(process.returncode)}"
             self._ended()
         return self._cause
 
@@ -160,34 +155,21 @@ class ExportProcess:
                 shield.deadline = min(shield.deadline, trio.current_time() + STOP_S)
                 self._changed.set()
 
-    async def _converse(self, process: trio.Process, scope: trio.CancelScope) -> None:
-        assert process.stdout is not None
+    async def _converse(self, child: Child, scope: trio.CancelScope) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._feed, process, scope)
-            rest = b""
-            async for received in process.stdout:
-                *lines, rest = (rest + received).split(b"\n")
-                if len(rest) > LINE_BYTES_MAX or not all(map(self._receive, lines)):
-                    self._cause = f"{self._name} wrote invalid output"
-                    break
-            else:
-                with trio.move_on_after(1):
-                    await process.wait()
+            nursery.start_soon(self._feed, child.process, scope)
+            try:
+                while "result" not in (message := await child.receive()):
+                    self._pass_on(message)
+            except FreecloudError as error:
+                self._cause = self._cause or str(error)
             nursery.cancel_scope.cancel()
 
-    def _receive(self, line: bytes) -> bool:
-        """Pass on one message. Return False if it is invalid, as after an upgrade of the files under a running node."""
-        try:
-            message = json.loads(line)
-            if "progress" in message:
-                self._on_progress(message)
-            elif "crash" in message:
-                self._cause = f"{self._name} failed with an {message['crash']}"
-            elif (waiting := self._attempts.pop(message["attempt"], None)) is not None:
-                waiting.send_nowait(message)
-        except (ValueError, TypeError, KeyError):
-            return False
-        return True
+    def _pass_on(self, message: Message) -> None:
+        if "progress" in message:
+            self._on_progress(message)
+        elif (waiting := self._attempts.pop(message["attempt"], None)) is not None:
+            waiting.send_nowait(message)
 
     async def _feed(self, process: trio.Process, scope: trio.CancelScope) -> None:
         """Write what is due until the process is to stop."""

@@ -1,4 +1,4 @@
-"""The messages between the daemon and the child process that sends its telemetry. Each is one line of JSON.
+"""The messages between the daemon and the child process that sends its telemetry. See also `daemon.base.child_job`.
 
     daemon   {"configure": [DESTINATION], "node": NAME, "mesh": ID, "logs": PATH, "cursors": PATH}    first
              {"items": [ITEM], "signal": SIGNAL, "to": [KEY]}
@@ -6,7 +6,7 @@
              {"stop": true}                                                                           last
     process  {"progress": PROGRESS, "key": KEY, "signal": SIGNAL}
              {"attempt": NUMBER, "delivery": DELIVERY} or {"attempt": NUMBER, "invalid": [WHAT, WHY, HINT]}
-             {"crash": TEXT}                                                                          last
+             {"result": {}} or {"error": …}                                                           last
 
 An attempt bypasses the queues. Without items it only checks the destination's address.
 """

@@ -189,7 +189,8 @@ async def test_the_certificate_follows_the_hosts_that_clients_use(tmp_path, iden
 
 
 async def test_a_failing_child_process_is_a_warning_and_the_cli_still_connects(tmp_path, identity, monkeypatch):
-    monkeypatch.setattr(certificate_child, "PROGRAM", (sys.executable, "-I", "-S", "-c", "raise MemoryError"))
+    script = "from daemon.base.child_job import run_job; run_job(lambda job: bytes(1 << 60), 'it')"
+    monkeypatch.setattr(certificate_child, "PROGRAM", (sys.executable, "-P", "-c", script))
     async with running(tmp_path, identity) as tls:
         (warning,) = tls.warnings()
         assert "browsers cannot connect" in warning

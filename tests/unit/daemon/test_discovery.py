@@ -108,9 +108,19 @@ async def test_only_a_members_valid_announcement_is_a_hint_and_a_failure_is_logg
 ) -> None:
     """The child is a double that prints lines and fails; it opens no socket."""
     name = announced_name(MESH, OTHER, "192.168.1.11:6700", b"12345678")
-    lines = ["x" * 10_000, "", f"{name} 192.168.1.66 6700", f"{name} 192.168.1.11 6700"]
-    script = f"import sys; print(*{lines!r}, sep=chr(10)); sys.exit('no multicast')"
-    monkeypatch.setattr(lan, "PROGRAM", (sys.executable, "-I", "-c", script))
+    reports = [("x" * 10_000, ""), (name, "192.168.1.66:6700"), (name, "192.168.1.11:6700")]
+    script = f"""
+from daemon.base.child_job import run_job, send
+from mesh.errors import FailedError
+
+def run(job):
+    for name, address in {reports!r}:
+        send(name=name, address=address)
+    raise FailedError("the mDNS process ended", why="no multicast")
+
+run_job(run, "the mDNS process")
+"""
+    monkeypatch.setattr(lan, "PROGRAM", (sys.executable, "-P", "-c", script))
     monkeypatch.setattr(lan, "START_AFTER_S", 0.0)
     monkeypatch.setattr(lan, "list_interfaces", lambda: interfaces("eth0 192.168.1.10/24"))
     view = {OTHER: SimpleNamespace(node_id=OTHER, state=MemberState.LEFT)}

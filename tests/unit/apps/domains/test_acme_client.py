@@ -6,15 +6,17 @@ import http.server
 import json
 import os
 import ssl
-import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+import trio
 
 from daemon.apps.domains.issuer import PROGRAM
+from daemon.base.children import spawn
 from tests.e2e.certificates import Authority
 
 pytestmark = pytest.mark.slow
@@ -46,19 +48,19 @@ def request_line(tmp_path: Path) -> Iterator[dict[str, Any]]:
             "ca_bundle": authority.root.read_text(),
             "account_key": issued.key.read_text(),
             "seconds": 30,
+            "by_dns": False,
         }
         server.shutdown()
 
 
 def run(request: dict[str, Any]) -> dict[str, Any]:
-    environment = os.environ | {"no_proxy": "127.0.0.1,localhost"}
-    with subprocess.Popen(PROGRAM, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as child:
-        assert child.stdin is not None and child.stdout is not None
-        child.stdin.write(json.dumps(request).encode() + b"\n")
-        child.stdin.flush()
-        result = dict(json.loads(child.stdout.readline()))
-        assert child.wait(60) == 0
-        return result
+    async def order() -> dict[str, Any]:
+        async with spawn(PROGRAM, "the ACME client") as child:
+            await child.send(request)
+            return (await child.receive())["result"]
+
+    with patch.dict(os.environ, no_proxy="127.0.0.1,localhost"):
+        return trio.run(order)
 
 
 def test_a_rate_limit_comes_with_its_retry_after_and_without_control_characters(request_line: dict[str, Any]) -> None:

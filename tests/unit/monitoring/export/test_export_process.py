@@ -94,7 +94,7 @@ def test_a_full_pipe_and_a_killed_process_lose_only_what_is_counted(tmp_path, mo
             os.kill(child, signal.SIGKILL)
             await until(lambda: not account.queued)
             assert account.dropped == {"pipe-full": refused, "process-ended": waiting}
-            assert [event.text for event in events.kept()] == ["the export process was killed by signal 9"]
+            assert [event.text for event in events.kept()] == ["the export process failed: it was killed by signal 9"]
             exporter.add_spans(spans(512))  # while no process runs
             await until(lambda: not account.queued)
             assert account.sent == len(collector.spans) == 1112 and not account.is_failing

@@ -34,7 +34,7 @@ async def read_server(node: PostgresNode) -> list[Record]:
     with trio.move_on_after(READ_S):
         async with node.router.session() as session:
             for name, database in databases:
-                fields = {"name": name, "app": database.app, "extensions": database.extensions}
+                fields: Fields = {"name": name, "app": database.app, "extensions": database.extensions}
                 fields |= {"locale": database.locale, "settings": await read_settings(session, name)}
                 records.append(("postgres_database", fields))
         return records

@@ -162,7 +162,7 @@ class SignedRecord:
     node_id: NodeId
     boot_counter: int
     version: int
-    record: bytes  # RECORD.encode_oldest(NodeRecord)
+    record: bytes  # RECORD.encode(NodeRecord)
     signature: bytes  # Ed25519 over SIGNING_DOMAIN + record
 
 
@@ -279,7 +279,7 @@ class RecordStore:
         self._version = (boot_counter, version)
         record = replace(self._pending, boot_counter=boot_counter, version=version)
         self._pending, self._due, self._issued_at = None, inf, now
-        encoded = RECORD.encode_oldest(record)
+        encoded = RECORD.encode(record)
         signature = self._sign(SIGNING_DOMAIN, encoded)
         signed = SignedRecord(self._me, boot_counter, version, encoded, signature)
         self._stored[self._me] = StoredRecord(signed, record, now)

@@ -17,7 +17,7 @@ import trio
 from gossip.datagrams import Datagrams, DatagramStatistics
 from gossip.encryption import CipherStatistics, DatagramCipher, KeyRing
 from gossip.events import GossipEvent, HeardAt, History, MemberAlive, Observation
-from gossip.link_packets import LINK_PACKET, gossip_transport, send_on_link
+from gossip.link_packets import LINK_PACKET, send_on_link
 from gossip.messages import GOSSIP, LinkPacket, PushPull, PushPullReply, StreamAnswer, StreamProbe, decode_packet
 from gossip.outbox import Exchange, Output, ProbeByStream, Send
 from gossip.profiles import FULL_MESH_MEMBERS_MAX, LAN, Profile
@@ -136,7 +136,7 @@ class Gossip:
             rng=rng,
             now=trio.current_time(),
             silent_s=peers.direct_silent_s,
-            transport_of=lambda node_id: gossip_transport(peers, node_id),
+            transport_of=peers.transport_of,
             is_metered=peers.is_metered_relay,
         )
         self._cipher = DatagramCipher(

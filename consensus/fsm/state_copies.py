@@ -19,7 +19,7 @@ from typing import Any
 
 import msgpack
 
-from consensus.fsm.encrypted_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, translate_errors
+from consensus.fsm.encrypted_sqlite import KEY_BYTES, connect, copy_into, damaged, translate_errors
 from consensus.fsm.state_head import HEAD_TABLE, Head, Tables, read_head
 from consensus.log.disk import Disk
 from mesh.dataclass import dataclass
@@ -96,7 +96,7 @@ class StateView:
         try:
             with translate_errors(self._path), closing(self._connection):
                 self._connection.execute("ROLLBACK")
-                copy_into(self._connection, str(path), key, cipher=OLD_CIPHER)  # older versions must be able to read it
+                copy_into(self._connection, str(path), key)
             with translate_errors(str(path)), closing(connect(str(path), key)) as connection:
                 head = read_head(connection)
             return StateCopy(path, key, head)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.layout.change import Holder, next_layout
-from consensus.layout.state import FEATURE_LEVEL, Abandon, Moves, SetLayout, for_layout
+from consensus.layout.state import Abandon, Moves, SetLayout, for_layout
 from consensus.layout.table import COPIES, Layout
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
@@ -58,7 +58,7 @@ class LayoutDuty:
             alive: The members that gossip considers alive.
             wake_times: Times at which to plan again are appended to this list.
         """
-        if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
+        if state.mesh is None:
             return []
         members = self._holders(now, now_ms, state, alive, wake_times)
         if members != self._members:

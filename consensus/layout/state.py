@@ -21,9 +21,6 @@ from mesh.versioned import Codec
 
 PART = "layout"
 
-FEATURE_LEVEL = 3
-"""The first feature level that supports the storage layout. An older node would stop at the first layout entry."""
-
 LAYOUT = Codec()
 """The codec for layout entries and snapshots. The whole table encodes to about 8 KiB."""
 
@@ -70,7 +67,7 @@ class Abandon:
 @LAYOUT.message("layout.mirrored")
 @dataclass(frozen=True, slots=True)
 class Mirrored:
-    """Reports how complete the extra copies of the proposing part-time node are. Needs `PART_TIME_LEVEL`."""
+    """Reports how complete the extra copies of the proposing part-time node are."""
 
     position: int  # the sum of the last applied entries of all object indexes that the report covers
     synced_ms: int  # the leader's time up to which the node has had every chunk; 0 keeps the earlier report's

@@ -31,7 +31,7 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
-from consensus.proposals.read_indexes import DIRECT_LEVEL, ReadIndexes
+from consensus.proposals.read_indexes import ReadIndexes
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import Busy, NotAllowed, NotLeader, RaftStatus, Refusal
 from consensus.replica.epochs import LEDGER_GROUP, recovered_or_founded
@@ -40,7 +40,7 @@ from consensus.replica.group_effects import Fenced, GroupConfig, GroupOutput, Gr
 from consensus.replica.host import GroupRegistration, Host, HostStatistics
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
 from mesh.link.mux_events import UNRESPONSIVE_S
-from mesh.link.repeats import REPEATS_LEVEL, REPLAYED_S_MAX
+from mesh.link.repeats import REPLAYED_S_MAX
 from mesh.names import MeshId, NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
@@ -195,7 +195,7 @@ class Ledger:
     def may_repeat(self) -> bool:
         """Return whether some link of this mesh may replay heartbeats (`mesh.link.repeats`)."""
         state = self.state
-        if not state.hosted or state.mesh is None or state.mesh.feature_level < REPEATS_LEVEL:
+        if not state.hosted:
             return False
         trusted = (each for each in state.members.values() if each.trusted and each.status is not MemberStatus.REMOVED)
         return next(islice(trusted, 1, None), None) is not None  # a relayed link needs two
@@ -260,10 +260,7 @@ class Ledger:
                 self._confirmed_at = max(self._confirmed_at, began)
             on_done(is_current)
 
-        if self.state.mesh is not None and self.state.mesh.feature_level >= DIRECT_LEVEL:
-            self.read_indexes.read_directly(finish)
-        else:
-            on_done(False)
+        self.read_indexes.read_directly(finish)
 
     def share_commit(self, reader: NodeId) -> None:
         """On the leader, send a follower what it needs to apply all committed entries, without the usual batching."""

@@ -33,7 +33,7 @@ DOMAINS = Codec(Limits(total_bytes_max=1 << 29))
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    name: str  # from feature level 30 on, it may have a wildcard and a path
+    name: str  # it may have a wildcard and a path
     app: str  # "" for a redirect, for webhooks or for the dashboard
     by_command: bool  # added with `domains add`, so it stays when the app's manifest does not list it
     index: int  # of the entry that last changed it

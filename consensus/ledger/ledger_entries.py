@@ -220,7 +220,7 @@ class SetApp:
 @LEDGER.message("ledger.amend-release")
 @dataclass(frozen=True, slots=True)
 class AmendRelease:
-    """Replaces a release's manifest by one that holds what the nodes have found. It needs feature level 30."""
+    """Replaces a release's manifest by one that holds what the nodes have found."""
 
     app: str
     number: int
@@ -298,7 +298,7 @@ class RevokeApiToken:
 
 
 NO_SECRET = b"absent"
-"""As `PutSecret.expected_mark`: store the secret only if it does not exist. It needs feature level 13."""
+"""As `PutSecret.expected_mark`: store the secret only if it does not exist."""
 
 
 @LEDGER.message("ledger.put-secret", version=2, upgrades={1: lambda fields: [*fields, b""]})
@@ -319,7 +319,7 @@ class RemoveSecret:
 class ChangeAccount:
     """Replaces or removes the secret that holds a user's account, and changes the user's tokens in the same step.
 
-    A sign-in that races with a reset therefore either fails or is revoked by it. It needs feature level 30.
+    A sign-in that races with a reset therefore either fails or is revoked by it.
     """
 
     user: str

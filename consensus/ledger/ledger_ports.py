@@ -56,7 +56,7 @@ class PortsSnapshot:
 def with_ports(entry: Entry, published: Iterable[tuple[int, int]]) -> Entry:
     """Make the entry that adds a release also record its manifest's `publish`, if it has any."""
     ports = tuple(outer for outer, _ in published)
-    return ForPart(PART, PORTS.encode(WithPorts(LEDGER.encode_oldest(entry), ports))) if ports else entry
+    return ForPart(PART, PORTS.encode(WithPorts(LEDGER.encode(entry), ports))) if ports else entry
 
 
 def live_releases(app: App) -> tuple[int, ...]:

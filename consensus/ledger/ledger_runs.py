@@ -245,7 +245,7 @@ RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | SwitchApp | ReplaceRelea
 
 def for_runs(change: RunChange) -> ForPart:
     """Wrap a change about cron jobs, release commands or app restarts in an entry for the cluster state's Raft log."""
-    return ForPart(PART, RUNS.encode_oldest(change))
+    return ForPart(PART, RUNS.encode(change))
 
 
 def run_change(entry: object) -> RunChange | None:

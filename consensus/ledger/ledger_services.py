@@ -26,9 +26,6 @@ PART = "services"
 SERVICES_LEVEL = 16
 """The first feature level that supports services at providers."""
 
-UPLOADS_LEVEL = 26
-"""The first feature level whose nodes take a service without an image or a repository for an uploaded one."""
-
 SERVICES_MAX = 256
 ENTRY_BYTES_MAX = 32 * 1024
 

@@ -181,7 +181,7 @@ class Recovery:
                 try:
                     answer = await self._peers.call(survivor.node_id, ANNOUNCE, Announcement(number), deadline=deadline)
                 except FreecloudError:
-                    continue  # now unreachable, or an older version without reservations
+                    continue  # it has become unreachable
                 highest = max(highest, answer.before)
             if highest < number:
                 return

@@ -206,7 +206,6 @@ class AddVolume:
     "volumes.snapshot",
     version=2,
     upgrades={1: _in_entry(_with_ownership)},
-    downgrades={1: _in_entry(_without_ownership)},
 )
 @dataclass(frozen=True, slots=True)
 class RecordSnapshot:
@@ -313,4 +312,4 @@ VolumeChange = (
 
 def for_volumes(change: VolumeChange) -> ForPart:
     """Wrap a change of the volumes in an entry for the cluster state's Raft log."""
-    return ForPart(PART, VOLUMES.encode_oldest(change))
+    return ForPart(PART, VOLUMES.encode(change))

@@ -31,9 +31,6 @@ REQUEST_S = 2.0
 LEASE_LEVEL = 8
 """The first feature level at which read leases are safe, because all voters withhold their votes during a lease."""
 
-DIRECT_LEVEL = 28
-"""The first feature level at which all nodes answer the probes of direct reads."""
-
 RENEWED_S = 0.06
 """A read lease is renewed in the background when this much of it is left. Renewal takes a few milliseconds."""
 
@@ -147,9 +144,7 @@ class ReadIndexes:
 
     def has_lease(self, state: LedgerState) -> bool:
         """Return whether a read lease allows a linearizable read of the local cluster state without a round trip."""
-        return (
-            state.mesh is not None and state.mesh.feature_level >= LEASE_LEVEL and state.is_in_sync and self.is_leased()
-        )
+        return state.is_in_sync and self.is_leased()
 
     def is_leased(self) -> bool:
         """Return whether this node holds a valid read lease, and start renewing it if it is about to expire."""

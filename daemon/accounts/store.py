@@ -6,11 +6,10 @@ from collections.abc import Callable
 
 from consensus.ledger.ledger_entries import NO_SECRET, ChangeAccount
 from consensus.ledger.records import ApiToken
-from daemon.accounts import LEVEL, PREFIX
+from daemon.accounts import PREFIX
 from daemon.accounts.record import Account
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.secrets.records import ATTEMPTS, read_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.web.auth import APP_SCOPE
@@ -58,7 +57,6 @@ async def change(core: NodeCore, name: str, decide: Callable[[Account | None], C
     ledger, deadline = core.ledger, change_deadline(core)
     for _ in range(ATTEMPTS):
         await ledger.read_barrier(deadline=deadline)
-        require_level(ledger.state, LEVEL, "accounts need a newer version on every trusted node")
         stored = ledger.state.secrets.get(PREFIX + name)
         new = decide(read(core, name))
         record = SealedSecrets(ledger, core.keys).seal(PREFIX + name, new.account.encode())

@@ -100,16 +100,6 @@ class Copies:
             if peer.error and now - peer.failing_since >= WARN_AFTER_S and node_id in members
         ]
 
-    def older_nodes(self) -> list[str]:
-        """Name the trusted nodes whose version has no audit log."""
-        names = []
-        for node_id, member in self._core.ledger.state.active_members().items():
-            record = observed(self._core, node_id).record
-            is_other = member.trusted and node_id != self._core.identity.node_id
-            if is_other and (member if record is None else record).feature_level < LEVEL:
-                names.append(member.name)
-        return sorted(names)
-
     async def run(self) -> None:
         """Keep one sender for each live trusted node, until cancelled."""
         self._peers = {}
@@ -133,7 +123,7 @@ class Copies:
         for node_id, member in core.ledger.state.active_members().items():
             if member.trusted and node_id != core.identity.node_id:
                 seen = observed(core, node_id)
-                if seen.state in ("alive", "suspect") and seen.record and seen.record.feature_level >= LEVEL:
+                if seen.state in ("alive", "suspect") and seen.record:
                     boots[node_id] = seen.record.boot_counter
         return boots
 

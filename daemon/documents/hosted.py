@@ -57,7 +57,7 @@ class NodeServices(TypedDict):
     services: list[NodeService]  # Sorted by node name
     sources: list[NodeSource]  # The last image and repository that a user chose, the newer one first
     prefix: str  # The start of each service's name; the node name follows
-    uploads: bool  # Whether the mesh's feature level allows a service whose source is uploaded
+    uploads: bool  # Always true: the source of a service may be uploaded
 
 
 class ServiceReserved(TypedDict):

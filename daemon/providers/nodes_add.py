@@ -163,7 +163,7 @@ def _settings(
         "name_given": record["name_given"] if record else bool(request.name),
         "source_given": request.source != Source() or bool(record and record["source_given"]),
         "sleeps": session.provider.sleeps and (is_free or wanted.plan in ("", "free")),
-        **({"upload": True} if wanted.source == Source() else {}),  # an older daemon refuses the field
+        "upload": wanted.source == Source(),
     }
 
 

@@ -129,7 +129,7 @@ def _source(request: NodeRequest, known: NodeServices, record: NodeService | Non
         return request.source
     earlier = Source(**record["source"]) if record and any(record["source"].values()) else None
     chosen = earlier if record and record["source_given"] else None
-    if request.provider in UPLOADS and known.get("uploads") and not request.ref and chosen is None:
+    if request.provider in UPLOADS and not request.ref and chosen is None:
         return Source()
     for source in (chosen, *(Source(**each) for each in known["sources"]), installed_source(), earlier):
         if source is None or (source.repo and request.provider in IMAGES_ONLY) or (source.image and request.ref):
@@ -141,6 +141,8 @@ def _source(request: NodeRequest, known: NodeServices, record: NodeService | Non
     if request.provider in IMAGES_ONLY:
         why, hint = f"{title} runs only images", FLY_STEPS
     elif request.provider in UPLOADS:
-        first = "leave out --ref" if known.get("uploads") else "upgrade all trusted nodes"
-        hint = f"{first} to upload this copy, or pass --repo https://github.com/OWNER/NAME or --image REGISTRY/NAME:TAG"
+        hint = (
+            "leave out --ref to upload this copy, or pass "
+            "--repo https://github.com/OWNER/NAME or --image REGISTRY/NAME:TAG"
+        )
     raise UsageError(f"cannot tell which code to run at {title}", why=why, hint=hint, code="service.no-source")

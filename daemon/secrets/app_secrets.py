@@ -34,7 +34,7 @@ BYTES_MAX = 60 * 1024
 ATTEMPTS = 8
 
 BY_USER, FROM_COMPOSE, REMOVED = 0, 1, 2
-"""The origins of a variable. Only the first exists below `CONTAINERS_LEVEL`, and it is not stored."""
+"""The origins of a variable. The first is not stored."""
 
 
 class Variable(NamedTuple):
@@ -150,7 +150,7 @@ class AppSecrets:
         await self._change(app, updated, deadline)
 
     async def stage(self, app: str, values: Mapping[str, str], *, removed: Iterable[str] = (), deadline: float) -> None:
-        """Set these secrets, and remove others, for the app's next release only. Removals need `CONTAINERS_LEVEL`."""
+        """Set these secrets, and remove others, for the app's next release only."""
         tombstones = dict.fromkeys(removed, Variable("", wall_ms(), REMOVED))
         await self._stage(
             app, lambda records: _merged(records[MAIN] | records[max(records)], values) | tombstones, deadline

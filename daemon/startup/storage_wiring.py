@@ -13,7 +13,6 @@ from consensus.fsm.parts import StoredPart
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
-from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.membership import LIED
@@ -246,8 +245,7 @@ class StorageServices:
     async def mirror(self, now_ms: Callable[[], Awaitable[int]]) -> None:
         """Keep extra copies of all files whenever this node is part-time, until cancelled."""
         while True:
-            mesh = self._ledger.state.mesh
-            if mesh is not None and mesh.feature_level >= PART_TIME_LEVEL and self._is_part_time():
+            if self._is_part_time():
                 await self._mirror_while_part_time(now_ms)
             await self._change_signal.wait_after(self._change_signal.count)
 

@@ -162,7 +162,7 @@ async def start_bulk(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
         boot_nonce: The random id of this node's current boot.
 
     Raises:
-        UnreachableError: The peer did not accept the connection, perhaps because it runs an older version.
+        UnreachableError: The peer did not accept the connection.
         RefusedError, ProtocolError: See `TlsStream.handshake`.
     """
     await tls.handshake()

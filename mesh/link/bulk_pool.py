@@ -1,7 +1,7 @@
 """A small pool of bulk connections (`mesh.link.bulk_conn`) to one peer, opened for large RPCs and closed when idle.
 
 The connections end with the peer's main link. A call falls back to that link if no bulk connection is available, as
-when the peer runs an older version, cannot be dialled, or is reached through a relay.
+when the peer cannot be dialled or is reached through a relay.
 """
 
 from __future__ import annotations

@@ -20,9 +20,6 @@ from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from mesh.link.framing import PAYLOAD_BYTES_MAX
 
-REPEATS_LEVEL = 26
-"""The first feature level whose nodes accept REPEAT frames."""
-
 REPLAYED_S_MAX = 45.0
 """The longest time for which messages are replayed after the last frame from their sender."""
 

@@ -28,8 +28,6 @@ from mesh.security.tls import TlsStream, side_context
 from mesh.transports.stream import Dialler
 from mesh.transports.tcp import dial_tcp
 
-SIDE_LINK_LEVEL = 30
-
 TICKET_BYTES = 32
 ACCEPTED = b"\1"
 
@@ -89,7 +87,7 @@ class SideHandler:
 
 def side_link(tls: TlsStream, node_id: NodeId, *, dialled: bool) -> Link:
     """Make a link of an authenticated connection. No hellos are exchanged, because the main link has done that."""
-    hello = HelloResult(Hello(MeshId(""), node_id, 0, 0, b"", 0, b"", "", SIDE_LINK_LEVEL, ()), FrameDecoder(), [])
+    hello = HelloResult(Hello(MeshId(""), node_id, 0, 0, b"", 0, b"", "", 0, ()), FrameDecoder(), [])
     return Link(tls, certificate=b"", hello_result=hello, dialled=dialled, config=CONFIG, batch=Batch())
 
 

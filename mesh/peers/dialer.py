@@ -23,7 +23,7 @@ from mesh.peers.relay import LinkRelay
 from mesh.security.handshake_limits import HANDSHAKE_S
 from mesh.security.tls import ALPN_BULK, OTHER_HOST, UNKNOWN_PEER, TlsContexts, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
-from mesh.transports.address import URLS_LEVEL, is_url
+from mesh.transports.address import is_url
 from mesh.transports.dial import URL_DIAL_S
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import Dialler, Stream
@@ -241,8 +241,6 @@ class Dialer:
         """Return why neither end of this link tries WebRTC, or "" if one does."""
         if not all(self._trust.role_ok(one, Role.TRUSTED) for one in (self._me, link.hello.node_id)):
             return "WebRTC is used only between trusted nodes"
-        if link.hello.feature_level < URLS_LEVEL:
-            return f"{link.hello.node_id} runs a version without WebRTC"
         return "" if self.open_webrtc is not None else f"WebRTC is not available on {self._me}"
 
     def _offer_as_relay(self, link: Link) -> None:

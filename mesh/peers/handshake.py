@@ -17,7 +17,6 @@ from mesh.link.hello import Hello, exchange_hellos
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.link.mux_events import MuxConfig
-from mesh.link.repeats import REPEATS_LEVEL
 from mesh.loop.batch import Batch
 from mesh.names import NodeId, Role
 from mesh.security.tls import UNKNOWN_PEER, TlsStream
@@ -77,7 +76,7 @@ class Handshaker:
             certificate=peer.certificate,
             hello_result=hello_result,
             dialled=dialled,
-            config=self._config_for(peer, hello_result.hello, transport, via),
+            config=self._config_for(peer, transport, via),
             batch=self._batch,
         )
         link.transport, link.via = transport, via
@@ -87,15 +86,15 @@ class Handshaker:
             link.frame_pace = FramePace()
         return link
 
-    def _config_for(self, peer: TrustedPeer, hello: Hello, transport: Transport, via: str) -> MuxConfig:
+    def _config_for(self, peer: TrustedPeer, transport: Transport, via: str) -> MuxConfig:
         """Return a new link's settings. The two ends need not agree on its timers, because each answers any ping."""
         config = self._config
         if transport is not Transport.RELAY:
             return replace(config, idle_s=HOSTED_IDLE_S) if peer.is_hosted else config
         # A node accepts REPEAT frames on every relayed link, because the peer may learn first that the relay is hosted.
-        relay, may_repeat = self._trust.get(NodeId(via)), peer.trusted and hello.feature_level >= REPEATS_LEVEL
-        is_metered = may_repeat and relay is not None and relay.is_hosted
-        return replace(config, idle_s=RELAYED_IDLE_S if is_metered else config.idle_s, may_repeat=may_repeat)
+        relay = self._trust.get(NodeId(via))
+        is_metered = peer.trusted and relay is not None and relay.is_hosted
+        return replace(config, idle_s=RELAYED_IDLE_S if is_metered else config.idle_s, may_repeat=peer.trusted)
 
     def own_addresses(self) -> tuple[str, ...]:
         return self._hello().addresses

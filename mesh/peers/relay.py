@@ -32,18 +32,14 @@ from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from mesh.security.trust import TrustStore
 from mesh.stream_copy import ABANDONED_S, join_streams
-from mesh.transports.address import URLS_LEVEL
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
 
 RELAY_TUNNEL = "mesh.bridge"
-"""The tunnel kind that asks a node to relay to the member in the header.
-
-Naming the node itself acts as `RELAYED_LINK_TUNNEL`.
-"""
+"""The tunnel kind that asks a node to relay to the member in the header."""
 
 RELAYED_LINK_TUNNEL = "mesh.landing"
-"""The tunnel kind of the second leg, from the relay to the target. Nodes below `URLS_LEVEL` do not support it."""
+"""The tunnel kind of the second leg, from the relay to the target."""
 
 OPEN_S = 4.0
 """The limit for one relay to open both legs. A relay without a link to the peer refuses at once."""
@@ -207,10 +203,7 @@ class LinkRelay:
             target = NodeId(header.decode("ascii"))
         except UnicodeDecodeError as error:
             raise ProtocolError("invalid node id") from error
-        if target == self._me:
-            await self._serve_relayed_link(caller, header, tunnel)
-            return
-        if target == caller.node_id:
+        if target in (self._me, caller.node_id):
             raise RefusedError("a node cannot relay a connection to itself")
         if (link := self._direct_link(target)) is None:
             self.missed += 1
@@ -231,11 +224,8 @@ class LinkRelay:
 
     async def _carry(self, tunnel: Tunnel, link: Link, deadline: float) -> None:
         peer = link.hello.node_id
-        is_old = link.hello.feature_level < URLS_LEVEL
-        if is_old and not self._is_trusted(self._me):
-            raise UnreachableError(f"{peer} runs a version that accepts no untrusted relay", hint="upgrade that node")
         try:
-            onward = await tunnel_on(link, RELAY_TUNNEL if is_old else RELAYED_LINK_TUNNEL, peer.encode(), deadline)
+            onward = await tunnel_on(link, RELAYED_LINK_TUNNEL, peer.encode(), deadline)
         except LinkClosedError:
             raise UnreachableError(f"its connection to {peer} was just lost") from None
         tunnel.minimize_buffering()

@@ -16,7 +16,7 @@ import trio
 
 from mesh.errors import RefusedError, UnreachableError
 from mesh.link.link_table import LinkTable
-from mesh.link.side_link import ACCEPTED, SIDE_LINK_LEVEL, TICKET_BYTES, Invitation, SideHandler, side_link
+from mesh.link.side_link import ACCEPTED, TICKET_BYTES, Invitation, SideHandler, side_link
 from mesh.names import NodeId
 from mesh.rpc.client import LinkClosedError, tunnel_on
 from mesh.rpc.server import RpcServer
@@ -61,12 +61,12 @@ class SideLinks:
         """Get a ticket from the peer's handler for `kind`. The side link ends with the tunnel, which the caller owns.
 
         Raises:
-            UnreachableError: The main link is no TCP connection, or the peer is too old.
+            UnreachableError: The main link is no TCP connection.
             FreecloudError: The peer refused, or did not answer in time.
         """
         link, what = self._links.get(node_id), f"cannot open a side link to {node_id}"
-        if link is None or link.transport is not Transport.TCP or link.hello.feature_level < SIDE_LINK_LEVEL:
-            raise UnreachableError(what, why=f"it needs a TCP link to a node of feature level {SIDE_LINK_LEVEL}")
+        if link is None or link.transport is not Transport.TCP:
+            raise UnreachableError(what, why="it needs a TCP link to that node")
         tunnel, ticket = None, b""
         try:
             with trio.move_on_at(deadline), suppress(LinkClosedError, trio.BrokenResourceError):

@@ -129,7 +129,7 @@ def shortened(token: InviteToken) -> InviteToken:
 
 
 def _text_of(token: InviteToken) -> str:
-    body = _TOKEN.encode(token) if token.urls else _TOKEN.encode_oldest(token)
+    body = _TOKEN.encode(token)
     raw = len(body).to_bytes(2, "big") + body
     return _PREFIX + base64.urlsafe_b64encode(raw + _checksum(raw)).decode().rstrip("=")
 

@@ -20,9 +20,6 @@ from mesh.versioned import Codec, Limits
 if TYPE_CHECKING:
     from mesh.webrtc.negotiation import Negotiator
 
-WEBRTC_LEVEL = 15
-"""The first feature level whose nodes answer `CHECK` and `CONNECT`."""
-
 SDP_BYTES_MAX = 8 * 1024
 INTERFACES_MAX = 32
 
@@ -115,9 +112,6 @@ class WebRtc:
         Raises:
             FreecloudError: No channel can be opened; the error gives the cause.
         """
-        hello = self._peers.hello_of(peer)
-        if hello is not None and hello.feature_level < WEBRTC_LEVEL:
-            raise RefusedError(f"{self._name_of(peer)} runs a version without WebRTC", hint="upgrade that node")
         return await (await self._load()).open(peer)
 
     async def _check(self, caller: Caller, request: Network) -> Network:

@@ -20,9 +20,6 @@ SYSTEM_PREFIX = "_"
 
 SYSTEM_BUCKET_NAME = re.compile(SYSTEM_PREFIX + BUCKET_NAME.pattern)
 
-SYSTEM_BUCKETS_LEVEL = 24
-"""The feature level of `MakeSystemBucket`."""
-
 KEY_BYTES_MAX = 1024
 """The same limit as in S3."""
 
@@ -38,12 +35,6 @@ VERSION_NAME = re.compile(r"[0-9a-f]{12}")
 
 SIZE_MAX = 2**63 - 1
 """The limit on a bucket's total size: the largest integer that SQLite stores."""
-
-S3_INDEX_LEVEL = 19
-"""The feature level of the entries for multipart uploads, and of `SetMetadata`."""
-
-IMPORT_LEVEL = 21
-"""The feature level of `ImportVersion`."""
 
 IMPORTED_NUMBER_MAX = 2**48
 """Leaves half of the 12-digit version ids for later versions."""

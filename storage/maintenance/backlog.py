@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import trio
 
-from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
+from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
@@ -46,10 +46,8 @@ class RepairBacklog:
         async def ask(node_id: NodeId) -> None:
             try:
                 backlogs[node_id] = await self._peers.call(node_id, BACKLOG, BacklogRequest(), deadline=deadline)
-            except (UnavailableError, OutcomeUnknown):
-                return  # the caller reports the silent nodes
             except FreecloudError:
-                backlogs[node_id] = NodeBacklog((), None)  # it is alive, but runs an older version
+                return  # the caller reports the nodes without an answer
 
         async with trio.open_nursery() as nursery:
             for node_id in nodes:

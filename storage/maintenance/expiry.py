@@ -22,7 +22,7 @@ from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Expire, Expiry, SetExpiry
 from storage.index.index_expiry import may_be_due
 from storage.objects.redact import short_id, without_names
-from storage.objects.service import VERSIONS_LEVEL, Files
+from storage.objects.service import Files
 
 SCAN_EVERY_S = 3600.0
 PAGE = 200
@@ -105,7 +105,6 @@ class Expirer:
             UsageError: The rules are invalid.
             MissingError: The bucket does not exist.
         """
-        self._files.check_level(VERSIONS_LEVEL)
         await self._files.change(bucket_name, SetExpiry(bucket_name, expiry), deadline)
         self._requested.set()
 

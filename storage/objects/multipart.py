@@ -21,7 +21,7 @@ from mesh.rpc.failures import sole_error
 from storage.chunks.chunks import CHUNK_BYTES, Plain
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Change, Content, StoredObject
-from storage.index.index_rules import S3_INDEX_LEVEL, key_problem, unmet_condition, version_name
+from storage.index.index_rules import key_problem, unmet_condition, version_name
 from storage.index.index_uploads import (
     ANY_REVISION,
     PART_NUMBER_MAX,
@@ -109,7 +109,6 @@ class Multipart:
 
         The id ends with `nonce`, which has 20 hexadecimal digits and is random by default.
         """
-        self._files.check_level(S3_INDEX_LEVEL)
         if why := key_problem(key):
             raise UsageError("invalid object key", why=plain(why))
         await self._files.refresh(bucket_name)

@@ -53,8 +53,6 @@ from storage.index.index_entries import (
 )
 from storage.index.index_objects import Page
 from storage.index.index_rules import (
-    S3_INDEX_LEVEL,
-    SYSTEM_BUCKETS_LEVEL,
     WEIGHT_MAX,
     is_system_bucket,
     key_problem,
@@ -72,17 +70,6 @@ from storage.objects.objects import Emit, Objects, Written, encrypt_inline
 from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
 
-FEATURE_LEVEL = 3
-"""The first feature level with files. An older node would stop at the first entry about them, and could not store
-chunks.
-"""
-
-VERSIONS_LEVEL = 4
-"""The first feature level with object versions."""
-
-INLINE_LEVEL = 6
-"""The first feature level with inline objects."""
-
 INLINE_WEIGHT_MAX = WEIGHT_MAX // 4
 """Beyond this size of the index, small objects are stored in chunks too, to leave room for keys."""
 
@@ -99,7 +86,7 @@ class Files:
     """This node's entry point for operations on buckets and objects.
 
     Args:
-        ledger: The cluster state, with the mesh's feature level and keys.
+        ledger: The cluster state, with the mesh's keys.
         indexes: The replicated object indexes.
         keys: The bucket keys.
         objects: Writes and reads the contents of objects.
@@ -172,13 +159,11 @@ class Files:
             UsageError: The name or the quota is invalid.
             ConflictError: The bucket exists.
         """
-        self.check_level(FEATURE_LEVEL)
         await self._make(MakeBucket(name, secrets.token_hex(16), quota_bytes), deadline)
 
     async def ensure_system_bucket(self, name: str, *, deadline: float) -> None:
-        """Create a system bucket unless it exists. Raises RefusedError while some nodes are too old for that."""
+        """Create a system bucket unless it exists."""
         self._check_open(name)
-        self.check_level(SYSTEM_BUCKETS_LEVEL)
         if self._if_known(name) is None:
             await self.refresh(name)
         if self._if_known(name) is None:
@@ -265,7 +250,6 @@ class Files:
         self, bucket_name: str, stored: StoredObject, content_type: str, fields: Fields, *, deadline: float
     ) -> Put:
         """Put an object again without moving its bytes. Raises ConflictError if it was replaced meanwhile."""
-        self.check_level(S3_INDEX_LEVEL)
         change = SetMetadata(bucket_name, stored.key, stored.etag, content_type, fields, in_place=False)
         done = await self.change(bucket_name, change, deadline)
         wanted = replace(stored, content_type=content_type, fields=fields, modified_ms=0)
@@ -356,9 +340,6 @@ class Files:
 
     async def has_inline_room(self, bucket_name: str) -> bool:
         """Return whether small objects may be stored inline in this bucket's index."""
-        mesh = self._ledger.state.mesh
-        if mesh is None or mesh.feature_level < INLINE_LEVEL:
-            return False
         if (bucket := self._if_known(bucket_name)) is None or not self.keyring.has_all(bucket):
             await self.refresh(bucket_name)
         with self.index(bucket_name) as index:
@@ -605,11 +586,3 @@ class Files:
         """Commit a change to a bucket's index. Raises as `Ledger.propose`."""
         self._check_open(bucket_name)
         return await self.indexes.change(bucket_name, change, deadline=deadline)
-
-    def check_level(self, level: int) -> None:
-        """Raises RefusedError unless every node knows the entries of this feature level."""
-        mesh = self._ledger.state.mesh
-        if mesh is not None and mesh.feature_level < level:
-            what = "store files" if level == FEATURE_LEVEL else "use this feature"
-            hint = "upgrade them; `freecloud nodes list` shows their versions"
-            raise RefusedError(f"some nodes are too old to {what}", hint=hint, code="feature.behind")

@@ -16,7 +16,7 @@ from storage.index.index_entries import (
 )
 from storage.index.index_rules import no_version, number_of, was_removed
 from storage.index.index_tables import KEYS_MAX
-from storage.objects.service import VERSIONS_LEVEL, Files
+from storage.objects.service import Files
 from storage.objects.shares import proof_of, version_subject
 
 NUMBER_DIGITS = 19
@@ -94,5 +94,4 @@ class Versions:
         return found
 
     async def _change(self, bucket_name: str, change: Change, deadline: float) -> None:
-        self._files.check_level(VERSIONS_LEVEL)
         await self._files.change(bucket_name, change, deadline)

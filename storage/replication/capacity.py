@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from consensus.layout.state import FEATURE_LEVEL, Offer, for_layout
+from consensus.layout.state import Offer, for_layout
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
@@ -65,7 +65,7 @@ class CapacityReporter:
             state = self._ledger.state
             me = state.active_members().get(self._me)
             is_missing = me is not None and me.trusted and self._me not in state.layout.capacities
-            if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
+            if state.mesh is None:
                 await self._wait(float("inf"))
             elif is_missing or trio.current_time() >= check_at:
                 is_current = await self.report()

@@ -18,7 +18,7 @@ WEIGHT = 0.2
 
 KNOWN_S = 30.0
 """How long a latency stays valid. After that a node is asked for a durable copy again, as it may have become faster. A
-node that refuses unsynced copies, as older versions do, is not offered one for as long.
+node that has failed to take an unsynced copy is not offered one for as long.
 """
 
 

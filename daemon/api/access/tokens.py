@@ -10,13 +10,11 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
 from daemon.web.auth import APP_SCOPE, SCOPES, app_of, make_token
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
-from scheduler.manifest.manifest import GIT_LEVEL
 
 LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
 """Ten years: longer than any token should live, and a time that a calendar can show."""
@@ -68,7 +66,6 @@ async def scopes_for_app(call: Call, app: str, scopes: tuple[str, ...]) -> tuple
         raise UsageError("a token for one app cannot have scopes", why="they would apply to the whole mesh")
     ledger = call.services.ledger
     await ledger.read_barrier(deadline=change_deadline(call.services))
-    require_level(ledger.state, GIT_LEVEL, "tokens for one app need a newer version on every trusted node")
     if app not in ledger.state.apps:
         hint = "deploy it once yourself; that decides what the token may give it"
         raise MissingError(f"app {app[:80]!r} not found", hint=hint)

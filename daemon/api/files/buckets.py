@@ -38,7 +38,6 @@ from storage.objects.conditions import (
     refuse_conditions,
 )
 from storage.objects.redact import short_id
-from storage.objects.service import VERSIONS_LEVEL
 from storage.replication.chunk_calls import NodeBacklog
 from storage.replication.placement import part_time_in
 
@@ -134,8 +133,6 @@ async def change_bucket(call: Call) -> BucketChanged:
     rules = tuple(map(_expiry_of, expiry or ()))
     if why := expiry_problem(rules):
         raise UsageError("invalid expiry rule", why=plain(why))
-    if versioning is not None or expiry is not None:
-        services.files.check_level(VERSIONS_LEVEL)
     if quota is not None:
         await services.files.set_quota(name, quota, deadline=change_deadline(services))
     if versioning is not None:
@@ -176,8 +173,7 @@ async def list_objects(call: Call) -> ObjectPage:
         after=call.query("after"),
         limit=limit,
     )
-    with_metadata = call.is_set("metadata") and objects.stores_metadata(call.services)
-    describe = objects.with_metadata if with_metadata else objects.document
+    describe = objects.with_metadata if call.is_set("metadata") else objects.document
     found = [describe(each) for each in page.objects]
     return {"objects": found, "prefixes": list(page.prefixes), "after": page.after}
 

@@ -9,7 +9,6 @@ from urllib.parse import unquote_to_bytes
 from daemon.api.files.digests import checked, digests_of
 from daemon.api.files.disposition import attachment
 from daemon.api.operations import ARCHIVE, Call, Operation
-from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.documents.files import (
@@ -21,7 +20,6 @@ from daemon.web.answers import CONTENT, Content
 from daemon.web.validation import schema
 from mesh.errors import UsageError
 from storage.index.index_entries import SetMetadata, StoredObject
-from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.objects.conditions import (
     pinned,
     plan_read,
@@ -29,7 +27,7 @@ from storage.objects.conditions import (
     tags_in,
 )
 from storage.objects.incoming import Upload
-from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in, visible_fields
+from storage.objects.metadata import USER_PREFIX, metadata_in, visible_fields
 
 PLACE = b"/v1/buckets/"
 OBJECT = "/v1/buckets/{bucket}/{key:path}"
@@ -74,12 +72,6 @@ def with_metadata(stored: StoredObject) -> ObjectDocument:
     return told
 
 
-def stores_metadata(services: Services) -> bool:
-    """Tell whether all nodes know user metadata. An older node would show it to the readers of a share link."""
-    mesh = services.ledger.state.mesh
-    return mesh is None or mesh.feature_level >= S3_INDEX_LEVEL
-
-
 async def put_object(call: Call) -> ObjectDocument:
     bucket, key = place_of(call)
     headers = call.headers
@@ -88,8 +80,6 @@ async def put_object(call: Call) -> ObjectDocument:
             "partial uploads are not supported", why=f"the request has Content-Range {headers['content-range'][:100]}"
         )
     content_type, fields = metadata_in(headers)
-    if fields and not stores_metadata(call.services):
-        fields = tuple(field for field in fields if field[0] in STANDARD_FIELDS)
     conditions = tags_in(headers)
     if "if-unmodified-since" in headers:
         files = call.services.files
@@ -115,7 +105,6 @@ async def change_object(call: Call) -> ObjectDocument:
     pinned(headers, old)
     fields = dict(old.fields) | changed
     metadata_in(fields)  # checks the total size
-    files.check_level(S3_INDEX_LEVEL)
     new = replace(old, fields=tuple(sorted(fields.items())))
     change = SetMetadata(bucket, key, old.etag, old.content_type, new.fields, in_place=True)
     await files.change(bucket, change, change_deadline(call.services))

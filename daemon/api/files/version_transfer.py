@@ -25,7 +25,7 @@ from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Content, Fields, ImportVersion, StoredObject, Version
 from storage.index.index_imports import IMPORTED
-from storage.index.index_rules import IMPORT_LEVEL, is_null_version, version_name
+from storage.index.index_rules import is_null_version, version_name
 from storage.objects.bucket_keys import BucketKey
 from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in
 from storage.objects.objects import Written, encrypt_inline
@@ -157,7 +157,6 @@ async def import_version(call: Call) -> VersionImported:
     if not 0 < wanted["modified_ms"] <= MODIFIED_MS_MAX or (size_bytes or 0) < 0:
         raise _invalid("its time or size is out of range")
     metadata = ("", "", ()) if size_bytes is None else _metadata(wanted)
-    files.check_level(IMPORT_LEVEL)
     await files.refresh(name)
     bucket = files.bucket(name)
     with files.index(name) as index:

@@ -37,8 +37,6 @@ async def list_entries(call: Call) -> AuditEntries:
     warnings = log.warnings()
     if damaged:
         warnings.append(f"skipped {damaged} damaged lines in this node's copy of the audit log; ask another node")
-    if older := log.copies.older_nodes():
-        warnings.append(f"requests to {', '.join(older)} are not recorded, and no copy is kept there, until an upgrade")
     page = entries[: int(limit)]
     return {"entries": page, "next": page[-1]["id"] if len(entries) > len(page) else None, "warnings": warnings}
 

@@ -11,7 +11,6 @@ import trio
 
 from consensus.ledger.ledger_hosted import SetListed, for_hosted
 from consensus.ledger.ledger_services import (
-    UPLOADS_LEVEL,
     BeginDelete,
     ForgetService,
     NodeSource,
@@ -26,7 +25,6 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.documents.hosted import NodeService, NodeServices, ServiceLock, ServiceReserved
 from daemon.edge.hosted.services import admit_service, reserve_service, service_prefix
 from daemon.edge.hosted.variables import decode_members
@@ -97,8 +95,6 @@ async def reserve(call: Call) -> ServiceReserved:
     source = NodeSource(texts.pop("image"), texts.pop("repo"), texts.pop("ref"))
     if sum(map(bool, (source.image, source.repo, body.get("upload")))) != 1:
         raise UsageError("a service needs either an image or a repository, or `upload`")
-    if body.get("upload"):
-        require_level(state, UPLOADS_LEVEL, "cannot record a service whose source is uploaded")
     known = next((each for each in state.services.records.values() if each.name == name), None)
     wanted = ServiceRecord(
         service_name=known.service_name if known else service_prefix(state) + name,
@@ -193,7 +189,7 @@ def _all(services: Services) -> NodeServices:
         "services": [_document(services, record) for record in records],
         "sources": [{"image": each.image, "repo": each.repo, "ref": each.ref} for each in state.services.sources],
         "prefix": service_prefix(state),
-        "uploads": state.mesh is not None and state.mesh.feature_level >= UPLOADS_LEVEL,
+        "uploads": True,
     }
 
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_sites import SITES_LEVEL, PutSite, RemoveSite, SiteRecord, for_sites, invalid_field
-from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.ledger_sites import PutSite, RemoveSite, SiteRecord, for_sites, invalid_field
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import SiteRecorded, Sites
 from daemon.web.validation import schema
-from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, UsageError
 from scheduler.providers.catalog import find_provider
 
 PUT = schema(
@@ -36,7 +35,6 @@ async def put_site(call: Call) -> SiteRecorded:
     site = SiteRecord(call.path("app"), provider, body["name"], body["workspace"], site_id, url, project)
     if key := invalid_field(site):
         raise UsageError(f"invalid {key} of a site", why=f"got {getattr(site, key)[:100]!r}")
-    _check_level(services.ledger.state)
     await services.ledger.propose(for_sites(PutSite(site, body["previous"][:100])), deadline=change_deadline(services))
     return {"app": site.app, "provider": provider, "name": site.name}
 
@@ -51,15 +49,6 @@ async def remove_site(call: Call) -> SiteRecorded:
     change = RemoveSite(site.app, site.provider, call.query("name", site.name)[:100])
     await services.ledger.propose(for_sites(change), deadline=deadline)
     return {"app": site.app, "provider": site.provider, "name": site.name}
-
-
-def _check_level(state: LedgerState) -> None:
-    if state.mesh is not None and state.mesh.feature_level >= SITES_LEVEL:
-        return
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < SITES_LEVEL))
-    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-    raise UpgradeNeeded("cannot publish a site", why=why, hint="upgrade these nodes" if old else "try again")
 
 
 PATH = "/v1/sites/{provider}/{app}"

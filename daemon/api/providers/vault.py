@@ -6,7 +6,7 @@ import base64
 import math
 
 from consensus.ledger import ledger_vault
-from consensus.ledger.ledger_vault import VAULT_LEVEL, DeleteEntry, PutEntry, ReplaceVault, for_vault
+from consensus.ledger.ledger_vault import DeleteEntry, PutEntry, ReplaceVault, for_vault
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -16,7 +16,7 @@ from daemon.providers.keeper.notices import restored_login
 from daemon.providers.vault_entries import verified_entry
 from daemon.web.auth import OWNER
 from daemon.web.validation import decode_base64, schema, strings_of
-from mesh.errors import DamagedError, MissingError, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import DamagedError, MissingError, RefusedError, UsageError
 from scheduler.providers import remote_entries
 from scheduler.providers.catalog import PROVIDERS
 from scheduler.providers.rotation_policy import due_ms, is_automatic
@@ -98,11 +98,6 @@ async def _header(services: Services) -> Header:
 async def _propose(services: Services, change: ReplaceVault | PutEntry | DeleteEntry) -> None:
     ledger, deadline = services.ledger, change_deadline(services)
     await ledger.read_barrier(deadline=deadline)
-    if ledger.state.mesh is None or ledger.state.mesh.feature_level < VAULT_LEVEL:
-        members = ledger.state.active_members().values()
-        old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < VAULT_LEVEL))
-        why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-        raise UpgradeNeeded("cannot use the vault", why=why, hint="upgrade these nodes" if old else "try again")
     await ledger.propose(for_vault(change), deadline=deadline)
 
 

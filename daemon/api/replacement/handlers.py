@@ -8,8 +8,7 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.apply_members import must_upgrade
-from consensus.ledger.records import REPLACEMENT_LEVEL, Member, MemberStatus
+from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
 from daemon.api.cluster.leaving import check_quorum, commit_removal, release_votes
@@ -22,8 +21,7 @@ from daemon.api.replacement.volumes import add_volumes
 from daemon.api.services import Services
 from daemon.apps.volumes.warnings import show_age
 from daemon.cluster.invites import check_invite
-from daemon.cluster.leader_wait import CHANGE_S, change_deadline
-from daemon.cluster.level_check import require_level
+from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, live_members, observed
 from daemon.documents.recovery import Replacement, ReplacementPlan
 from daemon.web.answers import Emit, Lines
@@ -40,9 +38,9 @@ async def preview(call: Call) -> ReplacementPlan:
     services = call.services
     member = await _lost_member(services, call.path("name"))
     plan = await _plan(services, member, filter(None, call.query("along_with").split(",")))
-    place = ["name"] * plan.keeps_name + [f"zone {member.zone}"] * bool(member.zone)
+    place = ["name"] + [f"zone {member.zone}"] * bool(member.zone)
     place += [f"label {key}={value}" for key, value in member.labels] + ["part-time role"] * member.is_part_time
-    invite = "invite a new machine" + f", which gets its {', '.join(place)}" * bool(place)
+    invite = f"invite a new machine, which gets its {', '.join(place)}"
     return {
         "name": member.name,
         "id": member.node_id,
@@ -140,10 +138,7 @@ def _summary(services: Services, member: Member) -> str:
 
 async def _plan(services: Services, member: Member, along_with: Iterable[str]) -> Plan:
     state = services.ledger.state
-    level = state.mesh.feature_level if state.mesh else 0
-    members = state.active_members()
-    others = [each for node, each in members.items() if node != member.node_id and must_upgrade(each, level)]
-    plan = Plan(member, all(each.feature_level >= REPLACEMENT_LEVEL for each in others), frozenset(along_with))
+    plan = Plan(member, frozenset(along_with))
     if not plan.is_removed:
         await check_quorum(services, member)
     if member.trusted:
@@ -159,8 +154,6 @@ async def _plan(services: Services, member: Member, along_with: Iterable[str]) -
     remains.add_shares(services, plan)
     remains.add_backups(services, plan)
     remains.add_other_nodes(services, plan)
-    if not plan.keeps_name:
-        plan.afterwards.append(f"the new machine cannot be named {member.name} until all nodes are upgraded")
     return plan
 
 
@@ -211,17 +204,8 @@ async def _carry_out(call: Call, plan: Plan, life_ms: int, emit: Emit[Replacemen
 
 
 async def _invite(call: Call, plan: Plan, life_ms: int, line: Replacement) -> None:
-    services = call.services
-    member, state, flags = plan.member, services.ledger.state, []
-    if plan.keeps_name:
-        with trio.move_on_after(CHANGE_S):  # the lost node may have held the level back
-            while state.mesh is None or state.mesh.feature_level < REPLACEMENT_LEVEL:
-                await services.change_signal.wait_after(services.change_signal.count)
-        require_level(state, REPLACEMENT_LEVEL, f"cannot invite the successor of {member.name}")
-    else:
-        flags = ["--zone", member.zone] * bool(member.zone) + ["--part-time"] * member.is_part_time
-    replaces = member.node_id if plan.keeps_name else ""
+    member = plan.member
     line["invite"] = invite = await issue_invite(
-        call, 1, life_ms, member.labels, trusted=member.trusted, replaces=replaces
+        call, 1, life_ms, member.labels, trusted=member.trusted, replaces=member.node_id
     )
-    line["command"] = shlex.join(["freecloud", "join", invite["token"], *flags])
+    line["command"] = shlex.join(["freecloud", "join", invite["token"]])

@@ -20,7 +20,6 @@ class Step:
 @dataclass(slots=True)
 class Plan:
     member: Member
-    keeps_name: bool  # the mesh's feature level lets the new machine take the name
     along_with: frozenset[str] = frozenset()  # the ids of other nodes that the user replaces in the same go
     losses: list[str] = field(default_factory=list)
     accept: set[str] = field(default_factory=set)  # keys, because the sentences change with time

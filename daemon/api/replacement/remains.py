@@ -29,7 +29,7 @@ def add_shares(services: Services, plan: Plan) -> None:
     for has_folders in (True, False):
         if apps := [app for app, each in pinned.items() if bool(each.folders) is has_folders]:
             then = "once it shares their folders" if has_folders else "when it has joined"
-            then = f"they start on the new machine {then}" if plan.keeps_name else "deploy them again for the new one"
+            then = f"they start on the new machine {then}"
             plan.afterwards.append(f"apps that run only on {name} stay down for now: {listed(apps)}; {then}")
 
 

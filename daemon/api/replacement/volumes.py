@@ -51,7 +51,7 @@ def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolum
     try:
         begin = _under_way(view, record) or _planned(view, record)
     except RefusedError as error:
-        plan.afterwards.append(_left_for_successor(plan, app, error))
+        plan.afterwards.append(_left_for_successor(app, error))
         return
     what = f"recover the volumes of {app} on {view.name_of(begin.operation.target)}"
     plan.before_removal.append(Step(what, partial(_recover, services, plan, app)))
@@ -71,13 +71,9 @@ def _planned(view: ClusterView, record: AppVolumes) -> BeginOperation:
     return plan_recovery(idle, record.app, None, force=True)
 
 
-def _left_for_successor(plan: Plan, app: str, error: RefusedError) -> str:
-    then = "they are recovered as soon as the new machine can" if plan.keeps_name else _recover_later(app)
+def _left_for_successor(app: str, error: RefusedError) -> str:
+    then = "they are recovered as soon as the new machine can"
     return f"{app} stays down for now, because no other node can take its volumes ({error.why}); {then}"
-
-
-def _recover_later(app: str) -> str:
-    return f"when the new machine has joined, run `freecloud volumes recover {app}`"
 
 
 async def _propose(services: Services, change: VolumeChange) -> None:
@@ -103,7 +99,7 @@ async def _recover(services: Services, plan: Plan, app: str) -> str:
         try:
             begin = _planned(view, record)
         except RefusedError as error:  # the volumes before these have taken the room
-            plan.afterwards.append(_left_for_successor(plan, app, error))
+            plan.afterwards.append(_left_for_successor(app, error))
             return ""
         await _cancel(services, plan, app)
         await _propose(services, begin)

@@ -63,7 +63,6 @@ def _host(services: AppComponents, node_id: NodeId, app: str, addresses: dict[st
     others = (each for each in _domains(services, app) if each != own)
     return Host(
         member.name,
-        member.feature_level,
         sleeps=hosted.sleeps,
         is_standalone=bucket is not None,
         bucket_problem=bucket.reason if bucket else "",

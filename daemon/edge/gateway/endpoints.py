@@ -142,7 +142,7 @@ class GatewayEndpoints:
         try:
             return await self._peers.open_join_stream(member)
         except RefusedError as error:
-            why = "it is not a trusted member of the gateway's mesh, or runs an older version"
+            why = "it is not a trusted member of the gateway's mesh"
             raise HttpRefused(what, status=404, why=why, code="gateway.no-member") from error
         except ExhaustedError as error:
             raise HttpRefused(what, status=503, why="too many nodes are joining", code="limit.joins") from error

@@ -14,7 +14,6 @@ from daemon.config.exposure import exposure_of, is_ingress_open, serves_only_pub
 from daemon.documents.apps import DeployLine
 from daemon.documents.ingress import Exposure
 from daemon.edge.gateway.urls import exposure_warnings, gateway_url
-from gossip.record import EXPOSE_LEVEL
 from scheduler.ingress.guarded_apps import guard_in_force, guards_in_force
 from scheduler.manifest.manifest import INSIDE
 
@@ -32,7 +31,7 @@ class OpenIngress(NamedTuple):
 def open_ingresses(core: NodeCore) -> list[OpenIngress]:
     """Return the open ingresses, by this node's settings and the other nodes' last gossip records."""
     state, config, found = core.ledger.state, core.config, []
-    members, level = state.active_members(), state.mesh.feature_level if state.mesh else 0
+    members = state.active_members()
     me = members.get(core.identity.node_id)
     if not config.network.public_url and is_ingress_open(config, core.addresses):
         name = me.name if me else config.name
@@ -41,8 +40,8 @@ def open_ingresses(core: NodeCore) -> list[OpenIngress]:
         if member is me or not member.trusted or gateway_url(state, member.node_id):
             continue
         record = observed(core, member.node_id).record
-        if record is None or not record.ingress_address or record.feature_level >= EXPOSE_LEVEL > level:
-            continue  # until the mesh is upgraded, a new node cannot report its choice, and gives its own warning
+        if record is None or not record.ingress_address:
+            continue
         has_open_ports = not is_loopback(record.ingress_address)
         if has_open_ports or record.is_ingress_open:
             found.append(OpenIngress(member.name, record.expose, has_open_ports))

@@ -10,7 +10,7 @@ from daemon.config.exposure import allow_inside, inside_networks
 from daemon.config.serving_limits import for_ingress
 from daemon.documents.status import Addresses
 from mesh.http.limits import GatewayMode
-from mesh.transports.address import URLS_LEVEL, link_address
+from mesh.transports.address import link_address
 from scheduler.ingress.context import IngressConfig
 
 
@@ -35,12 +35,8 @@ def ingress_config(config: Config, addresses: Addresses) -> IngressConfig:
     return replace(ingress, http=replace(ingress.http, gateway=mode))
 
 
-def gateway_notices(config: Config, addresses: Addresses, feature_level: int | None = None) -> list[str]:
-    """Explain the public URL, and warn about settings that keep it from working.
-
-    Args:
-        feature_level: The mesh's, if this node knows it.
-    """
+def gateway_notices(config: Config, addresses: Addresses) -> list[str]:
+    """Explain the public URL, and warn about settings that keep it from working."""
     url = config.network.public_url
     if not url:
         return []
@@ -49,11 +45,6 @@ def gateway_notices(config: Config, addresses: Addresses, feature_level: int | N
         f"`public: true`, at {url}/apps/NAME/ and at their domains"
         + ("; visitors from --inside get all apps" if config.inside else "")
     ]
-    if feature_level is not None and feature_level < URLS_LEVEL:
-        notices.append(
-            f"warning: other nodes cannot use {url} yet, because the mesh is at feature level {feature_level} and "
-            f"gateways need {URLS_LEVEL}; upgrade all nodes (see `freecloud nodes list`), and it takes effect by itself"
-        )
     if not config.hosted:
         notices += _route_notices(config, addresses)
     if url.startswith("http:") and not is_loopback(link_address(url)):

@@ -7,7 +7,7 @@ import secrets
 from dataclasses import replace
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_hosted import HOSTED_LEVEL, LISTED_MAX, AdmitHosted, for_hosted
+from consensus.ledger.ledger_hosted import LISTED_MAX, AdmitHosted, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, HostedNode, Labels, Member, MemberStatus
 from daemon.cluster.membership import HOSTED_LABEL, SLEEPS_LABEL
@@ -20,8 +20,9 @@ from daemon.edge.hosted.variables import (
     MemberList,
     encode_variable,
 )
+from daemon.version import MINIMUM_LEVEL
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, OutcomeUnknown, UpgradeNeeded
+from mesh.errors import ConflictError, OutcomeUnknown
 from mesh.link.clones import ANY_BOOT
 from mesh.names import NodeId, node_id_of
 from mesh.peers.direct_paths import is_private
@@ -60,7 +61,6 @@ async def add_hosted_node(
     check_text("zone", wanted.zone)
     labels = hosted_labels(wanted.labels, sleeps=wanted.sleeps)
     await ledger.read_barrier(deadline=deadline)
-    check_level(ledger.state, HOSTED_LEVEL)
     _check_unused(ledger.state, url, wanted.name)
     seed = secrets.token_bytes(SEED_BYTES)
     member = new_member(certificate_of_seed(seed), name, url, labels, wanted)
@@ -72,7 +72,7 @@ async def add_hosted_node(
     except OutcomeUnknown as error:
         hint = f"run the command again; if it finds that {name} exists, remove that node first"
         raise OutcomeUnknown(f"cannot tell whether {name} was added", why=str(error), hint=hint) from error
-    assert ledger.state.mesh is not None, "the level was checked"
+    assert ledger.state.mesh is not None, "the read barrier has passed"
     identity = HostedIdentity(seed, ledger.state.mesh.mesh_id, committed.detail, wanted.zone, url)
     variables = {IDENTITY: encode_variable(identity), MEMBERS: encode_variable(listed)}
     return replace(member, name=committed.detail), variables
@@ -99,16 +99,6 @@ def hosted_labels(given: Labels, *, sleeps: bool) -> Labels:
     labels = tuple(sorted(dict([HOSTED_LABEL, *given, *[SLEEPS_LABEL] * sleeps]).items()))
     check_labels(labels)
     return labels
-
-
-def check_level(state: LedgerState, level: int) -> None:
-    """Raise UpgradeNeeded, naming the nodes to upgrade, if the mesh is below a feature level."""
-    if state.mesh is not None and state.mesh.feature_level >= level:
-        return
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < level))
-    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-    raise UpgradeNeeded("cannot add a hosted node", why=why, hint="upgrade these nodes" if old else "try again")
 
 
 def _check_unused(state: LedgerState, url: str, name: str) -> None:
@@ -151,7 +141,7 @@ def new_member(certificate: bytes, name: str, url: str, labels: Labels, wanted: 
         boot=BootMark(b"", 0, ANY_BOOT),
         joined_ms=0,
         seen_alive=False,
-        feature_level=HOSTED_LEVEL,
+        feature_level=MINIMUM_LEVEL,  # until the node reports its own
         away_until_ms=0,
         relearn=False,
     )

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member, MemberStatus
 from daemon.edge.hosted import MEMBERS
+from daemon.version import MINIMUM_LEVEL
 from mesh.names import NodeId
 from scheduler.providers.catalog import PROVIDERS
 
@@ -35,16 +36,31 @@ def service_warnings(state: LedgerState) -> Iterator[str]:
             yield f"adding {record.name} is unfinished, and its {service} may exist; run {add} or {remove}"
         elif not member.seen_alive:
             yield f"{record.name} has not connected yet from its {service}; run {add} or {remove}"
-        elif member.feature_level < state.mesh.feature_level:
+        elif MINIMUM_LEVEL <= member.feature_level < state.mesh.feature_level:
             yield (
                 f"{record.name} runs an older version of freecloud than the mesh; to upgrade it, run {remove} and "
                 "add it with a newer --image or --ref"
             )
 
 
+def cut_off_warnings(state: LedgerState) -> Iterator[str]:
+    """Yield a warning for each untrusted member whose version is too old to get a link."""
+    for member in sorted(state.active_members().values(), key=lambda each: each.name):
+        if member.trusted or not member.seen_alive or member.feature_level >= MINIMUM_LEVEL:
+            continue
+        cure = "install the current version there, and restart it"
+        if member.node_id in state.hosted:
+            cure = f"run `freecloud nodes remove {member.name}`, and add it again with the current version"
+        yield (
+            f"{member.name} cannot connect, because its version supports feature level {member.feature_level} and "
+            f"the mesh needs at least {MINIMUM_LEVEL}; {cure}"
+        )
+
+
 def hosted_warnings(state: LedgerState, voters: Collection[NodeId] = ()) -> Iterator[str]:
-    """Yield a warning for each unfinished service, hosted node that has never connected, and stale list."""
+    """Yield a warning for each unfinished service, node that is too old or has never connected, and stale list."""
     yield from service_warnings(state)
+    yield from cut_off_warnings(state)
     for node_id, hosted in sorted(state.hosted.items()):
         name = state.members[node_id].name
         if not state.members[node_id].seen_alive and not state.services.of_node(node_id):

@@ -11,7 +11,6 @@ from dataclasses import replace
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.ledger_services import (
-    SERVICES_LEVEL,
     AdmitService,
     ReserveService,
     ServiceRecord,
@@ -20,7 +19,7 @@ from consensus.ledger.ledger_services import (
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
 from daemon.edge.hosted import IDENTITY, MEMBERS, UNKNOWN_URL
-from daemon.edge.hosted.admission import NewHostedNode, check_level, hosted_labels, member_list, new_member
+from daemon.edge.hosted.admission import NewHostedNode, hosted_labels, member_list, new_member
 from daemon.edge.hosted.variables import MESH_PREFIX_CHARS, SEED_BYTES, HostedIdentity, encode_variable
 from mesh.errors import ConflictError, NoQuorumError
 from mesh.names import NodeId, node_id_of
@@ -49,7 +48,6 @@ async def reserve_service(ledger: Ledger, me: NodeId, wanted: ServiceRecord, *, 
     hosted_labels(wanted.labels, sleeps=wanted.sleeps)
     await ledger.read_barrier(deadline=deadline)
     state = ledger.state
-    check_level(state, SERVICES_LEVEL)
     known = state.services.records.get(wanted.service_name)
     earlier = state.active_members().get(known.node_id) if known and known.revision == wanted.revision else None
     if earlier is not None:
@@ -61,7 +59,7 @@ async def reserve_service(ledger: Ledger, me: NodeId, wanted: ServiceRecord, *, 
     node_id, ids = node_id_of(certificate_public_key(certificate)), tuple(each.node_id for each in listed.members)
     record = replace(wanted, node_id=node_id, certificate=certificate, listed=ids)
     await ledger.propose(for_services(ReserveService(record)), deadline=deadline)
-    assert state.mesh is not None, "the level was checked"
+    assert state.mesh is not None, "the read barrier has passed"
     identity = HostedIdentity(seed, state.mesh.mesh_id, record.name, record.zone, UNKNOWN_URL)
     return {IDENTITY: encode_variable(identity), MEMBERS: encode_variable(listed)}
 

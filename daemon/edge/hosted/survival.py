@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from daemon.documents.apps import Effect, Obstacle, Survival, Verdict
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import DIRECT_LEVEL, PACKAGES_LEVEL, AppKind, Http, Manifest
+from scheduler.manifest.manifest import AppKind, Manifest
 
 VERDICTS: dict[Effect, tuple[Verdict, str]] = {
     "stops": ("no", "stops"),
@@ -21,7 +21,6 @@ class Host:
     """A hosted node that has a replica of the app."""
 
     name: str
-    level: int  # its feature level
     sleeps: bool = False
     is_standalone: bool = False
     bucket_problem: str = ""  # why its bucket is not current
@@ -136,9 +135,6 @@ def _features(manifest: Manifest) -> Iterator[Obstacle]:
 
 def _on_host(facts: Facts, host: Host) -> Iterator[Obstacle]:
     manifest, node = facts.manifest, host.name
-    if host.level < (DIRECT_LEVEL if manifest.is_direct else PACKAGES_LEVEL if manifest.http != Http() else 0):
-        text = f"{node} runs an older version, which needs a trusted node for this app"
-        yield _obstacle("older-node", "stops", text, f"upgrade {node}")
     if host.taken_by and manifest.kind is AppKind.WEB and not set(facts.domains) - set(host.foreign_domains):
         text = f"the URL of {node} belongs to {host.taken_by}"
         yield _obstacle("no-url", "stops", text, f"give the app a domain that points at {node}")

@@ -10,7 +10,7 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_traffic import BYTES_MAX, TRAFFIC_LEVEL, CountTraffic, for_traffic
+from consensus.ledger.ledger_traffic import BYTES_MAX, CountTraffic, for_traffic
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import deadline_in
 from daemon.cluster.allowances import allowance_bytes
@@ -55,12 +55,12 @@ class TrafficCounter:
     def _wanted(self) -> set[tuple[Link, int]]:
         """Return the links to poll, each with the bytes between two counts."""
         state = self._ledger.state
-        if not (state.hosted and self._ledger.is_leader and state.mesh and state.mesh.feature_level >= TRAFFIC_LEVEL):
+        if not (state.hosted and self._ledger.is_leader):
             return set()
         self._paces = {key: self._paces.get(key) or TokenBucket(COUNTS_BURST, COUNT_EVERY_S) for key in state.hosted}
         wanted = set()
         for node_id in state.hosted:
-            if (link := self._peers.any_link_to(node_id)) is not None and link.hello.feature_level >= TRAFFIC_LEVEL:
+            if (link := self._peers.any_link_to(node_id)) is not None:
                 step_bytes = (allowance_bytes(state, node_id) or BYTES_MAX) // STEPS
                 wanted.add((link, max(STEP_BYTES_MIN, min(STEP_BYTES_MAX, step_bytes))))
         return wanted

@@ -14,7 +14,7 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import Entry, MarkOut
-from consensus.ledger.ledger_sleep import NEVER_SLEPT, SLEEP_LEVEL, Phase, SleepRecord, for_sleep
+from consensus.ledger.ledger_sleep import NEVER_SLEPT, Phase, SleepRecord, for_sleep
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews
@@ -221,11 +221,11 @@ class SleepService:
         )
 
     def _follow_link(self, nursery: trio.Nursery, node_id: NodeId, sleeper: Sleeper) -> None:
-        link_at, hello = self._peers.linked_since(node_id), self._peers.hello_of(node_id)
+        link_at = self._peers.linked_since(node_id)
         if link_at != sleeper.link_at:
             self._forget_link(sleeper)
             sleeper.link_at = link_at
-            if hello is not None and hello.feature_level >= SLEEP_LEVEL:
+            if link_at is not None:
                 sleeper.asking = trio.CancelScope()
                 nursery.start_soon(self._ask, node_id, sleeper, sleeper.asking)
 

@@ -10,7 +10,6 @@ import trio
 from daemon.base.changes import ChangeSignal
 from daemon.edge.untrusted.order_sender import OrderSender
 from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Report, TokenBucket, check_report
-from mesh.added_fields import at_level
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, ProtocolError, UnavailableError
 from mesh.faults import Isolation
@@ -123,7 +122,7 @@ class Follower:
         while True:
             await trio.sleep_until(self._pace.take(trio.current_time()) if source == self.node_id else -inf)
             deadline = trio.current_time() + ANSWER_S + (HOLD_S if after else 0.0)
-            request = at_level(AwaitReport(self.node_id, after, level := self._level()), level)
+            request = AwaitReport(self.node_id, after, self._level())
             try:
                 report = await self._peers.call(source, AWAIT_REPORT, request, deadline=deadline)
                 check_report(report)

@@ -13,7 +13,8 @@ from dataclasses import replace
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus
 from daemon.apps.domains.ownership import is_public, public_names, wildcard_suffixes
-from daemon.edge.untrusted.orders import FAILED_APPS_LEVEL, Orders, PublicApp
+from daemon.edge.untrusted.orders import Orders, PublicApp
+from daemon.version import MINIMUM_LEVEL
 from mesh.added_fields import at_level
 from mesh.errors import DamagedError
 from mesh.names import NodeId
@@ -22,15 +23,10 @@ from scheduler.ingress.guarded_apps import guards_in_force
 from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.domain_names import is_plain_host, split_domain
 from scheduler.manifest.manifest import (
-    AUTOSCALE_LEVEL,
     DIRECT,
-    DIRECT_LEVEL,
     ENGINE,
-    PACKAGES_LEVEL,
-    STOP_LEVEL,
     Http,
     Manifest,
-    Stop,
     decode_manifest,
 )
 from scheduler.planning.eviction import has_only_failed
@@ -60,16 +56,12 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     plans, private, bound = [], [], {}
     guarded = guards_in_force(state)  # their visitors must pass a trusted node
     for assignment, manifest in permitted_replicas(state, node_id):
-        plan, is_older = plan_in(state, assignment), state.members[node_id].feature_level < DIRECT_LEVEL
-        if is_older and manifest.bucket:  # assigned before the node was downgraded
-            continue
+        plan = plan_in(state, assignment)
         if not (manifest.hosted and node_id in state.hosted):
             plan = replace(plan, secrets=())
-        elif database := bound_database(state, plan.secrets):  # sent as an engine, which older nodes also understand
+        elif database := bound_database(state, plan.secrets):  # the node knows it as an engine
             plan = replace(plan, secrets=(*plan.secrets, ENGINE + database))
             bound[ENGINE + database] = database.encode()
-        if is_older:  # it would take that secret for a role's password
-            plan = replace(plan, secrets=tuple(name for name in plan.secrets if not name.startswith(DIRECT)))
         plans.append(plan)
         if not manifest.public or plan.app in guarded:
             private.append(assignment.replica_id)
@@ -80,27 +72,13 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     autoscaled = tuple(
         app for app in known if _current_manifest(state, app).autoscale and not state.runs.is_stopped(app)
     )
-    if (member := state.members.get(node_id)) is None or member.feature_level < AUTOSCALE_LEVEL:
-        autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
-    if member is None or member.feature_level < STOP_LEVEL:
-        plans = [replace(plan, stop=Stop()) for plan in plans]
     settings = {app.name: _current_manifest(state, app.name).ingress_http for app in public}
-    level = 0 if member is None else member.feature_level
-    http = {name: own for name, each in settings.items() if (own := at_level(each, level)) != Http()}
-    if member is None or member.feature_level < PACKAGES_LEVEL:
-        plans = [plan for plan in plans if not plan.packages]  # assigned before the node was downgraded
-        plans = [replace(plan, request_timeout_s=0.0) for plan in plans]
-        # Such a gateway ignores these settings, so it passes the apps' requests to a trusted node, which applies them.
-        private += [plan.replica_id for plan in plans if plan.app in http and plan.replica_id not in private]
-        http = {}
+    http = tuple((name, each) for name, each in settings.items() if each != Http())
     failed = tuple(sorted({plan.app for plan in plans if has_only_failed(state.apps[plan.app])}))
-    if member is None or member.feature_level < FAILED_APPS_LEVEL:
-        failed = ()
     suffixes = tuple(wildcard_suffixes(state))
-    orders = Orders(
-        tuple(plans), tuple(secrets), public, suffixes, tuple(private), autoscaled, failed, tuple(http.items())
-    )
-    return at_level(orders, 0 if member is None else member.feature_level)
+    orders = Orders(tuple(plans), tuple(secrets), public, suffixes, tuple(private), autoscaled, failed, http)
+    member = state.members.get(node_id)  # an untrusted node may stay below the mesh's level
+    return at_level(orders, max(MINIMUM_LEVEL, member.feature_level) if member else MINIMUM_LEVEL)
 
 
 def _named_secrets(state: LedgerState, names: set[str], decrypt: Callable[[str], bytes]) -> Iterator[tuple[str, bytes]]:

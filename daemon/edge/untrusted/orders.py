@@ -25,7 +25,6 @@ from scheduler.runtimes.messages import (
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
 PIECE_BYTES = 64 * 1024
-FAILED_APPS_LEVEL = 22
 
 S3_TUNNEL = "s3.app"
 """The kind of tunnel through which ordered replicas with `bucket` reach a trusted node."""
@@ -72,9 +71,9 @@ class Orders:
     public: tuple[PublicApp, ...] = ()
     suffixes: tuple[str, ...] = ()  # the mesh's wildcard suffixes
     private_replicas: tuple[str, ...] = ()  # replicas that the node's own ingress must not serve
-    autoscaled: tuple[str, ...] = ()  # the public and ordered apps with `autoscale`, which needs feature level 18
-    failed: tuple[str, ...] = ()  # the ordered apps whose deploys have all failed; needs `FAILED_APPS_LEVEL`
-    http: tuple[tuple[str, Http], ...] = ()  # the public apps that set `sticky` or `http`; needs feature level 23
+    autoscaled: tuple[str, ...] = ()  # the public and ordered apps with `autoscale`
+    failed: tuple[str, ...] = ()  # the ordered apps whose deploys have all failed
+    http: tuple[tuple[str, Http], ...] = ()  # the public apps that set `sticky` or `http`
 
     def tunnels_database(self, plan: ReplicaPlan) -> bool:
         """Return whether a replica has a database that it reaches through a trusted node."""

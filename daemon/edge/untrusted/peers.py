@@ -19,7 +19,6 @@ from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
 from consensus.ledger.ledger_hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.records import Member
 from daemon.cluster.membership import members_for_untrusted
-from daemon.config.addresses import addresses_at_level
 from daemon.documents.nodes import NodeState
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
@@ -266,11 +265,9 @@ class UntrustedPeers:
         member = self._ledger.state.members[hello.node_id]  # another node may have told it already
         if not member.seen_alive:
             await self._ledger.propose(MarkSeen((member.node_id,)), deadline=deadline)
-        state = self._ledger.state
-        addresses = addresses_at_level(hello.addresses, state.mesh.feature_level if state.mesh else 0)
-        if member.node_id in state.hosted:
-            addresses = member.addresses  # only its owner chooses the URL that trusted nodes dial
-        change = news_of(member, replace(hello, addresses=addresses))
+        if member.node_id in self._ledger.state.hosted:  # only its owner chooses the URL that trusted nodes dial
+            hello = replace(hello, addresses=member.addresses)
+        change = news_of(member, hello)
         return change is None or await self._propose_news(member.node_id, change)
 
     async def _propose_news(self, node_id: NodeId, entry: Entry) -> bool:

@@ -30,7 +30,6 @@ from mesh.names import NodeId
 from mesh.peers.peers import LinkOpened, LinksLagged, Peers
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import BundleExchange, BundlePiece, FetchBundle
-from scheduler.planning.trust import takes_orders
 
 FORWARDERS_MAX = 3
 """Asked in each attempt to get the reports of a node without a link."""
@@ -118,8 +117,7 @@ class RemoteApps:
 
     def _follow_members(self, nursery: trio.Nursery) -> None:
         state = self._ledger.state
-        level = state.mesh.feature_level if state.mesh else 0
-        wanted = {node_id for node_id, member in state.active_members().items() if takes_orders(member, level)}
+        wanted = {node_id for node_id, member in state.active_members().items() if not member.trusted}
         for node_id in self._followers.keys() - wanted:
             self._followers.pop(node_id).stop()
             del self._senders[node_id]
@@ -131,17 +129,16 @@ class RemoteApps:
                 self._peers,
                 self._senders[node_id],
                 forwarders=self._forwarders,
-                level=partial(self._shared_level, node_id),
+                level=self._mesh_level,
                 on_change=partial(self._publish, node_id),
                 warn=partial(self._warn, node_id),
             )
             nursery.start_soon(self._followers[node_id].run)
 
-    def _shared_level(self, node_id: NodeId) -> int:
-        """Return the highest feature level that an untrusted node and every trusted node support."""
-        state = self._ledger.state
-        member = state.members.get(node_id)
-        return 0 if state.mesh is None or member is None else min(state.mesh.feature_level, member.feature_level)
+    def _mesh_level(self) -> int:
+        """Return the feature level that reports must keep to, so that every trusted node can read them."""
+        mesh = self._ledger.state.mesh
+        return 0 if mesh is None else mesh.feature_level
 
     async def _watch_links(self) -> None:
         with self._peers.watch_links() as events:

@@ -21,12 +21,12 @@ from consensus.ledger.records import SecretRecord
 from daemon.cluster.core import NodeCore
 from daemon.config.api_settings import split_name
 from daemon.files.cdn.freshness import Freshness
-from daemon.files.cdn.messages import PREFIX, PUBLIC_LEVEL
+from daemon.files.cdn.messages import PREFIX
 from daemon.files.cdn.service import Cdn
 from daemon.files.cdn.settings import Settings, decode, encode, plain_host, split_host
 from daemon.secrets.bucket_keys import PREFIX as KEY_PREFIX
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UpgradeNeeded
+from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError
 from mesh.http.proxies import Network, is_within
 from storage.objects.service import Files
 from storage.s3.cors_rules import CorsRule
@@ -194,7 +194,6 @@ class Directory:
                 raise MissingError("this node cannot decrypt the settings of buckets yet", hint="try again")
             if (new := change(old)) == old:
                 return new
-            check_level(self._ledger.state)
             record = self._ledger.state.secrets.get(name := PREFIX + old.bucket_id)
             entry = PutSecret(self._secrets.seal(name, encode(new)), record.mark if record else NO_SECRET)
             try:
@@ -207,13 +206,3 @@ class Directory:
                 purger.purge_all(new)
             return new
         raise ConflictError(f"cannot change the settings of bucket {bucket}", why="other clients keep changing them")
-
-
-def check_level(state: LedgerState) -> None:
-    if state.mesh is not None and state.mesh.feature_level >= PUBLIC_LEVEL:
-        return
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < PUBLIC_LEVEL))
-    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-    hint = "upgrade these nodes" if old else "try again"
-    raise UpgradeNeeded("cannot use public buckets, CORS rules or a CDN", why=why, hint=hint)

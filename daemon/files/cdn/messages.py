@@ -8,8 +8,6 @@ from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec
 
-PUBLIC_LEVEL = 19
-
 PREFIX = "public:"
 """Followed by a bucket's id, the name of the secret with its settings. The colon keeps it from apps and the API."""
 

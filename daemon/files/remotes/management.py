@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 from consensus.ledger.ledger_standalone import ForgetFolder, for_standalone
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import DeleteEntry, for_vault
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -16,11 +15,10 @@ from daemon.documents.remotes import RemoteRemoved, RemoteSettings
 from daemon.files.remotes.records import Records, RemoteRecord, change_records, read_records
 from daemon.files.remotes.service import RemoteService
 from daemon.web.validation import strings_of
-from mesh.errors import ConflictError, ExhaustedError, MissingError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, ExhaustedError, MissingError, UsageError
 from scheduler.providers.remote_entries import entry_of
 from storage.backends.settings import check_settings
 
-REMOTES_LEVEL = 19
 REMOTES_MAX = 8
 CAP_BYTES_MIN = 1_000_000
 SETTING_CHARS_MAX = 512
@@ -38,7 +36,8 @@ async def add_remote(core: NodeCore, request: dict[str, Any]) -> RemoteSettings:
         raise UsageError(f"invalid {long[0]}", why=f"it is longer than {SETTING_CHARS_MAX} characters")
     _check_cap(request["cap_bytes"])
     await ledger.read_barrier(deadline=change_deadline(core))
-    prefix = f"freecloud/{_mesh_id(ledger.state)}/"
+    assert ledger.state.mesh is not None, "the read barrier has passed"
+    prefix = f"freecloud/{ledger.state.mesh.mesh_id}/"
     record = RemoteRecord(name, request["kind"], settings, prefix, request["cap_bytes"], wall_ms())
     _with(read_records(core), record)
     if request.get("dry_run"):
@@ -111,13 +110,3 @@ def _find(known: Records, name: str) -> RemoteRecord:
 def _check_cap(cap_bytes: int) -> None:
     if cap_bytes < CAP_BYTES_MIN:
         raise UsageError(f"invalid cap of {cap_bytes} bytes", why="it must be at least 1MB", hint="example: 5GB")
-
-
-def _mesh_id(state: LedgerState) -> str:
-    """Return the mesh's id, if all its trusted nodes know remotes."""
-    if state.mesh is not None and state.mesh.feature_level >= REMOTES_LEVEL:
-        return state.mesh.mesh_id
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < REMOTES_LEVEL))
-    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-    raise UpgradeNeeded("cannot add a remote", why=why, hint="upgrade these nodes" if old else "try again")

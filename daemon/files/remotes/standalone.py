@@ -5,11 +5,10 @@ from __future__ import annotations
 import secrets
 from typing import Any
 
-from consensus.ledger.ledger_standalone import STANDALONE_LEVEL, Folder, SetFolder, for_standalone
+from consensus.ledger.ledger_standalone import Folder, SetFolder, for_standalone
 from consensus.ledger.records import Member
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import find_member
 from daemon.documents.hosted import Standalone
 from daemon.edge.hosted import MEMBERS
@@ -18,7 +17,7 @@ from daemon.edge.hosted.variables import encode_variable
 from daemon.edge.standalone.state import bucket_document
 from daemon.files.remotes.frames import FOLDER_BYTES
 from daemon.files.remotes.records import read_records
-from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from mesh.errors import MissingError, UsageError
 from storage.backends.settings import check_url
 
 KINDS = ("s3", "supabase")
@@ -42,9 +41,6 @@ async def turn_on(core: NodeCore, name: str, request: dict[str, Any]) -> Standal
     await ledger.read_barrier(deadline=change_deadline(core))
     member = _hosted_member(core, name)
     what = f"cannot make {member.name} standalone"
-    require_level(ledger.state, STANDALONE_LEVEL, what)
-    if member.seen_alive and member.feature_level < STANDALONE_LEVEL:
-        raise UpgradeNeeded(what, why="it runs an older version of freecloud", hint="upgrade that node")
     if (record := read_records(core).get(remote)) is None:
         raise MissingError(f"no remote {remote[:40]!r}", hint="add one with `freecloud storage remote add`")
     if record.kind not in KINDS:

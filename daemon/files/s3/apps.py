@@ -5,7 +5,7 @@ from __future__ import annotations
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import Step
-from daemon.files.s3.keys import KeyStore, new_key, require_s3_level
+from daemon.files.s3.keys import KeyStore, new_key
 from daemon.files.s3.management import ensure_bucket, has_bucket, is_in_a_release
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -24,7 +24,6 @@ async def check_bucket(core: NodeCore, scheduler: Scheduler, principal: Principa
     """
     await core.ledger.read_barrier(deadline=change_deadline(core))
     state = core.ledger.state
-    require_s3_level(state, "`bucket`")
     if "data" not in principal.scopes and not is_in_a_release(state, manifest.name, _record_name(manifest)):
         raise RefusedError(
             f"permission denied for {principal.name}",

@@ -18,15 +18,14 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import SecretRecord
 from daemon.base.clock import deadline_in, wall_ms
 from daemon.files.s3 import USER_KEY
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UnavailableError, UpgradeNeeded
-from scheduler.manifest.manifest import BUCKET_KEY, S3_LEVEL, bucket_secret
+from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UnavailableError
+from scheduler.manifest.manifest import BUCKET_KEY, bucket_secret
 from storage.s3.request import AccessKey
 
 KEY_ID = re.compile(r"FC[A-Z2-7]{18}")
@@ -60,18 +59,6 @@ def new_key(name: str, buckets: list[str] | None, *, read_only: bool = False, ap
 
 def decode_key(text: str | bytes) -> StoredKey:
     return StoredKey(**json.loads(text))
-
-
-def require_s3_level(state: LedgerState, subject: str) -> None:
-    """Raise UpgradeNeeded, with the names of the nodes to upgrade, unless every trusted node has an S3 port."""
-    if state.mesh is None or state.mesh.feature_level >= S3_LEVEL:
-        return
-    old = sorted(one.name for one in state.active_members().values() if one.trusted and one.feature_level < S3_LEVEL)
-    raise UpgradeNeeded(
-        f"{subject} needs a newer version on every trusted node",
-        why=f"the mesh is at feature level {state.mesh.feature_level}, and this needs {S3_LEVEL}",
-        hint=f"upgrade these nodes: {', '.join(old)}" if old else "try again in a few seconds",
-    )
 
 
 class KeyStore:

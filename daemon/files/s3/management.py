@@ -13,7 +13,7 @@ from daemon.config.api_urls import s3_origin
 from daemon.config.config import is_loopback
 from daemon.documents.s3 import NewS3Key, S3Endpoint, S3Key, S3KeyRemoved, S3Keys
 from daemon.files.s3 import USER_KEY
-from daemon.files.s3.keys import KeyStore, StoredKey, new_key, require_s3_level
+from daemon.files.s3.keys import KeyStore, StoredKey, new_key
 from daemon.secrets.bucket_variables import REGION
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UsageError
 from scheduler.manifest.manifest import BUCKET_NAME_RULE, decode_manifest
@@ -51,7 +51,6 @@ async def create_key(core: NodeCore, files: Files, request: dict[str, Any], reac
     key = new_key(name, _buckets_of(request), read_only=bool(request.get("read_only")))
     store, deadline = KeyStore(core.ledger, core.keys), change_deadline(core)
     await core.ledger.read_barrier(deadline=deadline)
-    require_s3_level(core.ledger.state, "an S3 access key")
     if sum(record.name.startswith(USER_KEY) for record in store.records()) >= KEYS_MAX:
         hint = "remove one with `freecloud storage keys rm`"
         raise ExhaustedError(f"the mesh has {KEYS_MAX} access keys", hint=hint, code="limit.s3-keys")

@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from consensus.ledger import ledger_alerts
-from consensus.ledger.ledger_alerts import ALERTS_LEVEL, AlertRecord
-from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.ledger_alerts import AlertRecord
 from daemon.base.advice import advice_for_down_node
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
@@ -20,7 +19,6 @@ from daemon.monitoring.alerts.alerter import progress_of
 from daemon.monitoring.alerts.causes import reporting_node
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
-from mesh.errors import UpgradeNeeded
 
 _STATES: dict[int, Literal["sent", "dropped"]] = {
     ledger_alerts.OPENING_DROPPED: "dropped",
@@ -57,7 +55,6 @@ _WARNINGS = {
 
 
 def alerts_document(core: NodeCore, alerts: AlertService, exports: Exports, *, with_resolved: bool) -> Alerts:
-    _check_level(core.ledger.state)
     return {
         "alerts": _alert_documents(core, alerts, exports, with_resolved=with_resolved),
         "destinations": exports.destinations("alerts"),
@@ -135,12 +132,3 @@ def _document(record: AlertRecord, destinations: Sequence[str]) -> Alert:
 def _delivery(record: AlertRecord, destination: str) -> AlertDelivery:
     step, error = progress_of(record, destination)
     return {"destination": destination, "state": _STATES.get(step, "retrying" if error else "pending"), "error": error}
-
-
-def _check_level(state: LedgerState) -> None:
-    if state.mesh is not None and state.mesh.feature_level >= ALERTS_LEVEL:
-        return
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < ALERTS_LEVEL))
-    why = f"an older version runs on {old}" if old else "the mesh is still starting, or finishing an upgrade"
-    raise UpgradeNeeded("this mesh has no alerts yet", why=why, hint="upgrade these nodes" if old else "try again")

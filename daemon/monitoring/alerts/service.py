@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from consensus.ledger.ledger_alerts import ALERTS_LEVEL
 from daemon.cluster.core import NodeCore
 from daemon.monitoring.alerts.sources import AlertSources
 from daemon.monitoring.export.service import Exports
@@ -42,7 +41,7 @@ class AlertService:
 
 def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
     state = core.ledger.state
-    if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
+    if state.mesh is None:
         return False
     if state.volumes.apps or state.domains.orders or state.postgres.server is not None:
         return True

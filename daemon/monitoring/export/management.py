@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import urlsplit
 
-from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
@@ -22,9 +21,7 @@ from daemon.monitoring.export.service import Exports
 from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.export.store import Destinations, DestinationStore
 from daemon.web.validation import strings_of
-from mesh.errors import ConflictError, ExhaustedError, FailedError, MissingError, UpgradeNeeded, UsageError
-
-TELEMETRY_LEVEL = 18
+from mesh.errors import ConflictError, ExhaustedError, FailedError, MissingError, UsageError
 
 COUNTS_S = 5.0
 """The time that the nodes have to send their counters."""
@@ -33,7 +30,6 @@ COUNTS_S = 5.0
 async def add_destination(core: NodeCore, exports: Exports, request: dict[str, Any]) -> documents.DestinationChanged:
     """Check a destination, test it from this node unless told not to, and store it."""
     destination = destination_of(request)
-    _check_level(core.ledger.state)
     exporter = exports.exporter()
 
     def with_it(known: Destinations) -> Destinations:
@@ -124,15 +120,6 @@ def _succeeding(old: Destination | None, new: Destination) -> Destination:
     if old is None or (old.kind, old.signals) != (new.kind, new.signals):
         return new
     return replace(new, key=old.key, added_ms=old.added_ms)
-
-
-def _check_level(state: LedgerState) -> None:
-    if state.mesh is not None and state.mesh.feature_level >= TELEMETRY_LEVEL:
-        return
-    members = state.active_members().values()
-    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < TELEMETRY_LEVEL))
-    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
-    raise UpgradeNeeded("cannot add a destination", why=why, hint="upgrade these nodes" if old else "try again")
 
 
 async def _require_delivery(exporter: Exporter, destination: Destination) -> None:

@@ -24,8 +24,6 @@ from mesh.errors import FreecloudError, ProtocolError
 from mesh.names import NodeId
 from mesh.rpc.failures import sole_error
 
-METRICS_LEVEL = 14
-
 HISTORY_S, CURRENT_S = 8.0, 3.0
 """The time that the nodes have to respond."""
 
@@ -172,9 +170,7 @@ def _members(core: NodeCore, query: Query) -> list[Member]:
 
 
 def _can_respond(core: NodeCore, member: Member) -> bool:
-    seen = observed(core, member.node_id)
-    level = member.feature_level if seen.record is None else seen.record.feature_level
-    return seen.state in ("alive", "suspect") and level >= METRICS_LEVEL
+    return observed(core, member.node_id).state in ("alive", "suspect")
 
 
 def _current(query: Query) -> Selection:

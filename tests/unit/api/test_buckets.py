@@ -28,7 +28,6 @@ from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
 from storage.chunks.chunk_store import ChunkStatistics
-from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.index.indexes import ANONYMOUS_REFRESHES_MAX
 from storage.objects.service import Files
 from storage.objects.versions import Versions
@@ -49,7 +48,6 @@ class Client:
         self.offers: dict[str, Any] = services.ledger.state.layout.capacities
         self.clock = services.leaders_clock
         self.keys = services.keys
-        self.mesh = services.ledger.state.mesh
         self.asked = 0
 
     async def ask(
@@ -373,7 +371,6 @@ async def test_a_put_that_was_overtaken_tells_a_time(tmp_path: Path, monkeypatch
 async def test_user_metadata_is_stored_listed_and_changed(tmp_path: Path) -> None:
     path = "/v1/buckets/photos/b"
     async with api(tmp_path) as client:
-        client.mesh.feature_level = S3_INDEX_LEVEL
         await client.ask("PUT", path, bytes(50_000), X_Amz_Meta_Mode="100644", X_Amz_Meta_Mtime="5", Expires="0")
         assert (await client.ask("PATCH", path, X_Amz_Meta_Mode="100755"))[0] == 200
         _, headers, content = await client.ask("GET", path)
@@ -407,7 +404,6 @@ async def test_a_change_of_metadata_adds_no_version_and_takes_no_quota(tmp_path:
     """A new version for each new modification time would make `--keep` delete the versions with other content."""
     path = "/v1/buckets/photos/b"
     async with api(tmp_path) as client:
-        client.mesh.feature_level = S3_INDEX_LEVEL
         deadline = trio.current_time() + 10
         await Versions(client.files).set_versioning("photos", on=True, deadline=deadline)
         for content in (b"first", b"second"):

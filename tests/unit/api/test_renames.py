@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from storage.index.index_rules import S3_INDEX_LEVEL
 from tests.unit.api.test_buckets import Client, api
 
 pytestmark = pytest.mark.autojump
@@ -49,7 +48,6 @@ def interfere(client: Client, method: str, action: Callable[[], Awaitable[object
 async def test_a_rename_keeps_content_type_and_metadata(tmp_path: Path, size: int) -> None:
     content, fields = os.urandom(size), {"Content_Type": "image/png", "x_amz_meta_mode": "644", "Expires": "0"}
     async with api(tmp_path) as client:
-        client.mesh.feature_level = S3_INDEX_LEVEL
         await client.ask("PUT", "/v1/buckets/photos/old", content, **fields)
         before = client.files.find("photos", "old")
         lines = await rename(client, "old", "new/name", etag=before.etag)

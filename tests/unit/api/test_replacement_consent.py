@@ -28,7 +28,7 @@ async def test_consent_to_a_standby_does_not_cover_the_archive(monkeypatch: pyte
     services = Mock(**{"ledger.state.postgres.retired": ()})
     services.postgres.node.watch.read = AsyncMock(return_value=Mock(commits=False))
     services.postgres.node.context.propose = propose = AsyncMock()
-    shown, later = Plan(member(1), keeps_name=True), Plan(member(1), keeps_name=True)
+    shown, later = Plan(member(1)), Plan(member(1))
     for plan in (shown, later):
         await postgres.add_postgres(services, plan)
     assert later.accept - shown.accept

@@ -70,22 +70,20 @@ def test_https_and_a_proxy_open_an_ingress_on_loopback(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("level", "record", "found"),
+    ("record", "found"),
     [
-        (30, {}, [("b", "", True)]),
-        (30, {"expose": "public"}, [("b", "public", True)]),
-        (30, {"ingress_address": "127.0.0.1:6781"}, []),
-        (30, {"ingress_address": "127.0.0.1:6781", "is_ingress_open": True}, [("b", "", False)]),
-        (29, {"feature_level": 29}, [("b", "", True)]),
-        (29, {}, []),  # it may have chosen, and cannot say so yet
+        ({}, [("b", "", True)]),
+        ({"expose": "public"}, [("b", "public", True)]),
+        ({"ingress_address": "127.0.0.1:6781"}, []),
+        ({"ingress_address": "127.0.0.1:6781", "is_ingress_open": True}, [("b", "", False)]),
     ],
 )
-def test_another_nodes_ingress_is_known_from_its_record(tmp_path, monkeypatch, level, record, found):
-    fields = {"ingress_address": "0.0.0.0:80", "feature_level": 30, "expose": "", "is_ingress_open": False} | record
+def test_another_nodes_ingress_is_known_from_its_record(tmp_path, monkeypatch, record, found):
+    fields = {"ingress_address": "0.0.0.0:80", "expose": "", "is_ingress_open": False} | record
     monkeypatch.setattr(exposure, "observed", lambda core, node_id: SimpleNamespace(record=SimpleNamespace(**fields)))
     monkeypatch.setattr(exposure, "gateway_url", lambda state, node_id: URL * (node_id == "gateway"))
     members = {name: SimpleNamespace(node_id=name, name=name, trusted=True) for name in ("a", "b", "gateway")}
-    state = SimpleNamespace(active_members=lambda: members, mesh=SimpleNamespace(feature_level=level))
+    state = SimpleNamespace(active_members=lambda: members)
     core = SimpleNamespace(
         ledger=SimpleNamespace(state=state),
         config=start(tmp_path),

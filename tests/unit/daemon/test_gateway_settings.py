@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.config.addresses import addresses_at_level, own_addresses
+from daemon.config.addresses import own_addresses
 from daemon.config.config import load_config
 from daemon.documents.status import Addresses
 from daemon.edge.gateway.settings import gateway_notices, ingress_config
@@ -38,12 +38,9 @@ def test_mistakes_are_named(tmp_path: Path, url: str, listeners: Addresses, warn
     assert warning in warnings[0] if warning else not warnings
 
 
-def test_the_url_waits_for_the_feature_level(tmp_path: Path) -> None:
+def test_the_url_is_among_the_nodes_addresses(tmp_path: Path) -> None:
     config = load_config({"home": tmp_path, "public_url": URL}, {})
-    addresses = own_addresses(config, LOCAL["mesh"])
-    assert addresses_at_level(addresses, 15) == (LOCAL["mesh"], "wss://gw.example.com")
-    assert addresses_at_level(addresses, 14) == (LOCAL["mesh"],)
-    assert "upgrade all nodes" in gateway_notices(config, LOCAL, 14)[1]
+    assert own_addresses(config, LOCAL["mesh"]) == (LOCAL["mesh"], "wss://gw.example.com")
 
 
 def test_only_a_hosted_node_without_trusted_proxies_takes_private_peers_for_its_edge(tmp_path: Path) -> None:

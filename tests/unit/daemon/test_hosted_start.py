@@ -17,12 +17,14 @@ from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.hosted.startup import HostedStart, read_variables
 from daemon.edge.hosted.variables import HostedIdentity, ListedMember, MemberList, encode_variable
 from daemon.edge.untrusted.peers import news_of
+from daemon.version import MINIMUM_LEVEL
 from mesh.errors import RefusedError, UsageError
 from mesh.link.hello import Hello
 from mesh.names import MeshId
 from mesh.security.identity import certificate_of_seed, create_identity, load_identity, pack_certificate
 from tests.unit.consensus.test_ledger_hosted import HOSTED, admit, upgraded
 from tests.unit.consensus.test_ledger_state import member
+from tests.unit.daemon.untrusted_mesh import three_members
 
 MESH = MeshId("m" * 26)
 OWN = HostedIdentity(b"s" * 32, MESH, "box", "eu", "https://box.example")
@@ -141,6 +143,21 @@ def test_an_untrusted_gateway_may_announce_a_url_but_not_a_join_address() -> Non
     assert announced("10.0.0.1:1", "wss://g.example") == ("10.0.0.1:1", "wss://g.example")
     assert announced(f"wss://g.example/{HOSTED}") is None
     assert announced("wss://g.example/admin") is None
+
+
+@pytest.mark.parametrize("level", [MINIMUM_LEVEL - 1, MINIMUM_LEVEL])
+def test_status_names_the_untrusted_nodes_that_are_too_old_to_connect(level: int) -> None:
+    state = three_members()
+    for node_id, each in state.members.items():
+        state._facts.members[node_id] = replace(each, feature_level=level, seen_alive=True)
+    warnings = {each.split()[0]: each for each in hosted_warnings(state) if "cannot connect" in each}
+    if level == MINIMUM_LEVEL:
+        assert not warnings
+    else:
+        (hosted,) = (state.members[each].name for each in state.hosted)
+        assert f"run `freecloud nodes remove {hosted}`, and add it again" in warnings.pop(hosted)
+        (plain,) = warnings.values()
+        assert "install the current version there" in plain
 
 
 def test_a_list_is_stale_from_a_removal_until_the_node_reports_a_new_one() -> None:

@@ -17,7 +17,7 @@ from daemon.base.changes import ChangeSignal
 from daemon.postgres.messages import SESSION_TUNNEL, SIDE_LINK_TUNNEL
 from daemon.postgres.router import Router
 from mesh.errors import UnreachableError
-from mesh.link.side_link import SIDE_LINK_LEVEL, dial_side_link
+from mesh.link.side_link import dial_side_link
 from mesh.names import Role
 from mesh.peers.side_links import TICKET_S
 from query.attached.commit_watch import CommitWatch
@@ -58,7 +58,7 @@ class Daemon:
 
 
 class World(Node):
-    def __init__(self, folder, port, level, limits):
+    def __init__(self, folder, port, limits):
         super().__init__(folder, limits)
         self.watch = CommitWatch(self.log, self.process)
         self.member = SimpleNamespace(
@@ -69,7 +69,6 @@ class World(Node):
             report=lambda: SimpleNamespace(is_primary=True),
         )
         near, far = make_nodes(folder, 2)
-        near.feature_level, far.feature_level = SIDE_LINK_LEVEL, level
         self.near = Daemon(near, far, self.urls.postgres_socket, None)
         self.far = Daemon(far, far, folder / "far", self.member)
 
@@ -90,9 +89,9 @@ class World(Node):
 
 
 @asynccontextmanager
-async def two_nodes(folder, level=SIDE_LINK_LEVEL, limits=DEFAULT_LIMITS):
+async def two_nodes(folder, limits=DEFAULT_LIMITS):
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    world = World(folder, listeners[0].socket.getsockname()[1], level, limits)
+    world = World(folder, listeners[0].socket.getsockname()[1], limits)
     with trio.socket.socket(socket.AF_UNIX) as sql:
         await sql.bind(world.path)
         sql.listen(100)
@@ -116,13 +115,12 @@ async def exchange(client, backend):
         assert await read(client, len(ANSWER)) == ANSWER
 
 
-@pytest.mark.parametrize(("level", "relayed"), [(SIDE_LINK_LEVEL, 0), (SIDE_LINK_LEVEL - 1, 3)])
-async def test_sessions_skip_their_daemon_unless_the_primarys_node_is_older(tmp_path, level, relayed):
-    async with two_nodes(tmp_path, level) as world:
+async def test_sessions_skip_their_daemon(tmp_path):
+    async with two_nodes(tmp_path) as world:
         sessions = [await world.session() for _ in range(3)]
         for client, backend in sessions:
             await exchange(client, backend)
-        assert await world.relayed_sessions() == relayed
+        assert await world.relayed_sessions() == 0
         assert world.executed[0] == 9
 
 

@@ -16,7 +16,7 @@ from daemon.base.changes import ChangeSignal
 from daemon.files.cdn import directory
 from daemon.files.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
 from daemon.files.cdn.settings import CdnSettings, Settings, encode
-from mesh.errors import NoQuorumError, UpgradeNeeded
+from mesh.errors import NoQuorumError
 from mesh.http.asgi import asgi_handler
 from storage.s3.app import S3App
 from storage.s3.cors import RULES_MAX
@@ -187,13 +187,6 @@ async def test_the_leader_deletes_the_settings_of_a_removed_bucket(
     with trio.move_on_after(60):
         await node.directory.run()
     assert set(node.state.secrets) == kept
-
-
-def test_settings_are_refused_until_all_nodes_are_upgraded() -> None:
-    members = {1: SimpleNamespace(name="old-node", trusted=True, feature_level=18)}
-    state: Any = SimpleNamespace(mesh=SimpleNamespace(feature_level=18), active_members=lambda: members)
-    with pytest.raises(UpgradeNeeded, match="old-node"):
-        directory.check_level(state)
 
 
 @pytest.mark.autojump

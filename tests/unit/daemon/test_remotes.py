@@ -1,4 +1,4 @@
-"""A remote's vault entry, the child process's checks, and the refusal in a mesh with older nodes."""
+"""A remote's vault entry and the child process's checks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from daemon.files.remotes import child, login, management
 from daemon.files.remotes.login import RemoteLogin
 from daemon.providers.keeper.notices import DAY_MS, rotation_warnings
-from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UpgradeNeeded
+from mesh.errors import ExhaustedError, FreecloudError, RefusedError
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import Metadata, create_header, encrypt_entry
 from scheduler.providers.vault.keys import keeper_keys, owner_keys
@@ -44,15 +44,6 @@ def test_a_listing_yields_only_this_meshs_chunks_and_is_bounded(monkeypatch: pyt
     monkeypatch.setattr(login, "CHUNKS_MAX", 2)
     with pytest.raises(BackendError, match="more than 2 objects"):
         list(LOGIN.chunks(backend))
-
-
-def test_a_mesh_with_an_older_node_refuses_a_remote() -> None:
-    members = {
-        name: SimpleNamespace(name=name, trusted=True, feature_level=level) for name, level in (("a", 19), ("b", 18))
-    }
-    state: Any = SimpleNamespace(mesh=SimpleNamespace(feature_level=18), active_members=lambda: members)
-    with pytest.raises(UpgradeNeeded, match=r"an older version runs on b \(upgrade these nodes"):
-        management._mesh_id(state)
 
 
 @pytest.mark.parametrize(("rotation", "days", "count"), [("auto", 29, 0), ("auto", 31, 1), ("off", 400, 0)])

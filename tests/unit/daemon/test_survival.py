@@ -8,14 +8,13 @@ from typing import Any
 import pytest
 
 from daemon.edge.hosted.survival import Facts, Host, survival_of
-from scheduler.manifest.manifest import DIRECT_LEVEL
 from scheduler.manifest.manifest_reader import parse
 
 PIN = 'constraints: {hosted: "true"}\n'
 APP = "name: shop\ncommand: run\n" + PIN
 HOSTED = APP + "untrusted: hosted\npublic: true\n"
 DIRECT = HOSTED + "install: requirements.txt\ndatabase: {engine: neon, direct: true}\n"
-BOX = Host("box", DIRECT_LEVEL, is_standalone=True)
+BOX = Host("box", is_standalone=True)
 
 
 def facts(text: str = DIRECT, **changes: Any) -> Facts:
@@ -60,8 +59,6 @@ def test_an_app_without_obstacles_survives(given: Facts) -> None:
         (facts(HOSTED + "database: {engine: neon}", is_direct_allowed=False), "no", "database-not-direct", "--allow"),
         (facts(is_direct_allowed=False), "no", "database-not-allowed", "db attach neon --allow-direct"),
         (facts(private_server="10.0.0.5"), "no", "database-private", "--replace"),
-        (on(level=DIRECT_LEVEL - 1), "no", "older-node", "upgrade box"),
-        (on(HOSTED + "sticky: true", level=22), "no", "older-node", "upgrade box"),
         (on(taken_by="blog"), "no", "no-url", "a domain"),
         (on(is_standalone=False), "for-a-while", "not-standalone", "nodes standalone box"),
         (on(bucket_problem="it is late", has_build=False), "for-a-while", "orders-behind", "keeper"),
@@ -105,6 +102,6 @@ def test_the_summary_names_the_worst_obstacle() -> None:
 
 
 def test_the_best_hosted_node_counts() -> None:
-    hosts = Host("a", DIRECT_LEVEL), replace(BOX, has_build=False), Host("c", DIRECT_LEVEL - 1, is_standalone=True)
+    hosts = Host("a"), replace(BOX, has_build=False), Host("c", is_standalone=True, taken_by="blog")
     survival = survival_of(facts(hosts=hosts))
     assert (survival["verdict"], survival["node"]) == ("partly", "box")

@@ -20,10 +20,6 @@ from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
 from scheduler.manifest.manifest import (
-    AUTOSCALE_LEVEL,
-    DIRECT_LEVEL,
-    PACKAGES_LEVEL,
-    STOP_LEVEL,
     AppKind,
     Autoscaling,
     Http,
@@ -97,37 +93,28 @@ def test_only_public_apps_are_named():
     assert orders.private_replicas == (before.replica_id,)
 
 
-@pytest.mark.parametrize(("level", "named"), [(AUTOSCALE_LEVEL - 1, ()), (AUTOSCALE_LEVEL, ("open",))])
-def test_autoscaled_apps_are_named_only_to_a_node_that_can_read_the_field(level: int, named: tuple[str, ...]):
+def test_autoscaled_apps_are_named():
     state = three_members()
     assign(state, replace(OPEN, public=True, autoscale=Autoscaling(1, 2, requests=20)), PLAIN)
-    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=level)
     orders = orders_for(state, PLAIN, decrypt)
-    assert ([plan.app for plan in orders.replicas], orders.autoscaled) == (["open"], named)
+    assert ([plan.app for plan in orders.replicas], orders.autoscaled) == (["open"], ("open",))
 
 
-@pytest.mark.parametrize(
-    ("level", "form", "stop"), [(STOP_LEVEL - 1, (1, 23), Stop()), (STOP_LEVEL, (3, 24), Stop("SIGINT", 30.0))]
-)
-def test_stop_is_sent_only_to_a_node_that_can_read_it(level: int, form: tuple[int, int], stop: Stop):
+def test_orders_are_encoded_in_their_oldest_version_because_nodes_compare_digests():
     state = three_members()
     assign(state, replace(OPEN, stop=Stop("SIGINT", 30.0)), PLAIN)
-    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=level)
     encoded = ORDERS.encode_oldest(orders_for(state, PLAIN, decrypt))
     _, version, ([plan], *_) = msgpack.unpackb(encoded)
-    assert (version, len(plan)) == form
-    assert ORDERS.decode(encoded, Orders).replicas[0].stop == stop
+    assert (version, len(plan)) == (3, 24)
+    assert ORDERS.decode(encoded, Orders).replicas[0].stop == Stop("SIGINT", 30.0)
 
 
-@pytest.mark.parametrize("is_current", [False, True])
-def test_a_gateway_that_cannot_read_http_settings_leaves_the_app_to_trusted_nodes(is_current: bool):
+def test_a_gateway_gets_the_http_settings():
     state, http = three_members(), Http(True, 300.0, 1 << 31)
-    replica = assign(state, replace(OPEN, public=True, http=http), PLAIN)
-    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=PACKAGES_LEVEL - (not is_current))
+    assign(state, replace(OPEN, public=True, http=http), PLAIN)
     encoded = ORDERS.encode_oldest(orders_for(state, PLAIN, decrypt))
     orders = ORDERS.decode(encoded, Orders)
-    assert (msgpack.unpackb(encoded)[1] == 5) == is_current
-    expected = ((("open", http),), 300.0, ()) if is_current else ((), 0.0, (replica.replica_id,))
+    expected = ((("open", http),), 300.0, ())
     assert (orders.http, orders.replicas[0].request_timeout_s, orders.private_replicas) == expected
 
 
@@ -185,22 +172,18 @@ async def test_an_untrusted_node_fetches_only_its_own_sources_and_few_at_once():
         await fetch.aclose()
 
 
-@pytest.mark.parametrize("level", [21, 22])
-def test_a_node_that_can_read_it_learns_that_an_app_has_only_failed(level):
+def test_a_node_learns_that_an_app_has_only_failed():
     state, node = three_members(), held()
-    state._facts.members[HOSTED] = replace(state.members[HOSTED], feature_level=level)
     assign(state, OPEN, HOSTED)
     state._facts.apps["open"] = replace(state.apps["open"], state=ReleaseState.FAILED)
     encoded = ORDERS.encode_oldest(orders_for(state, HOSTED, decrypt))
     node.accept(OrdersVersion(1, 1), ORDERS.decode(encoded, Orders))
-    assert node.retry_facts(node.plans["open-1"]).has_only_failed == (msgpack.unpackb(encoded)[1] > 2) == (level == 22)
+    assert node.retry_facts(node.plans["open-1"]).has_only_failed
 
 
-@pytest.mark.parametrize(("level", "sent"), [(DIRECT_LEVEL - 1, set()), (DIRECT_LEVEL, {"s3:app:shop:files"})])
-def test_a_buckets_key_goes_only_to_a_hosted_node_with_an_s3_port(level: int, sent: set[str]):
+def test_a_buckets_key_goes_to_a_hosted_node():
     state = three_members()
     set_secrets(state, "s3:app:shop:files")
     assign(state, replace(SHOP, secrets=("s3:app:shop:files",)), HOSTED)
-    state._facts.members[HOSTED] = replace(state.members[HOSTED], feature_level=level)
     orders = orders_for(state, HOSTED, decrypt)
-    assert (len(orders.replicas), dict(orders.secrets).keys()) == (len(sent), sent)
+    assert (len(orders.replicas), dict(orders.secrets).keys()) == (1, {"s3:app:shop:files"})

@@ -28,10 +28,10 @@ from daemon.edge.untrusted.reports import (
     check_report,
     record_of,
 )
+from daemon.version import FEATURE_LEVEL
 from gossip.members import MemberState
 from gossip.record import ReplicaStage
 from gossip.view import MemberView
-from mesh.added_fields import level_of
 from mesh.errors import ProtocolError, RefusedError, UnavailableError, UnreachableError
 from scheduler.manifest.manifest import Manifest
 from tests.unit.daemon.untrusted_mesh import HOSTED, PLAIN, REPORT, TRUSTED, assign, claim, decrypt, three_members
@@ -142,7 +142,7 @@ class Links:
             self.offers.append(request)
             self.change(report=replace(self.report, serial=b"%d" % self.calls, orders=request))
             return request
-        assert level_of(request) == 0, "a node at level 29 could not read this request"
+        assert request.level == FEATURE_LEVEL
         with trio.move_on_after(HOLD_S):
             while node_id in self.up and request.after == self.report.serial and not self.chatters:
                 await self._changes.wait_after(self._changes.count)
@@ -159,7 +159,7 @@ async def following(links: Links) -> AsyncIterator[Follower]:
         links,
         sender,
         forwarders=lambda: [TRUSTED],
-        level=lambda: 29,
+        level=lambda: FEATURE_LEVEL,
         on_change=lambda: None,
         warn=links.warnings.append,
     )

@@ -157,7 +157,7 @@ def test_pressure_alone_waits_its_time_and_a_condition_does_not() -> None:
         ({"conditions": ("disk-full",)}, 4),
     ],
 )
-def test_a_record_is_sent_in_the_oldest_version_that_holds_it(fields: dict[str, object], version: int) -> None:
+def test_a_record_of_every_version_is_read(fields: dict[str, object], version: int) -> None:
     record = a_record("a", **fields)
     encoded = RECORD.encode_oldest(record)
     assert msgpack.unpackb(encoded)[1] == version

@@ -15,7 +15,7 @@ import trio
 
 from gossip.encryption import GossipKey, KeyRing
 from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLeft, MemberSuspected, RecordChanged
-from gossip.link_packets import LINK_PACKET, LINK_PACKETS_LEVEL
+from gossip.link_packets import LINK_PACKET
 from gossip.members import MemberState
 from gossip.outbox import Exchange, Send
 from gossip.profiles import LAN
@@ -69,9 +69,9 @@ class Gossiper:
 
 @asynccontextmanager
 async def gossiping(
-    folder: Path, count: int, *, exchanges_max: int = EXCHANGES_MAX, level: int = 1, address: str = ""
+    folder: Path, count: int, *, exchanges_max: int = EXCHANGES_MAX, address: str = ""
 ) -> AsyncIterator[list[Gossiper]]:
-    """Run nodes at this feature level. With `address`, they all announce it in place of their own."""
+    """Run nodes. With `address`, they all announce it in place of their own."""
     nodes = make_nodes(folder, count)
     gossipers: list[Gossiper] = []
     for node in nodes:
@@ -79,7 +79,6 @@ async def gossiping(
         udp.bind(("127.0.0.1", 0))
         udp.setblocking(False)
         wall = WallClock()
-        node.peers._hello = lambda node=node: replace(node.hello(), feature_level=level)  # type: ignore[misc]
         gossip = Gossip(
             GossipConfig(address or f"127.0.0.1:{udp.getsockname()[1]}", QUICK, exchanges_max=exchanges_max),
             node.identity,
@@ -210,7 +209,7 @@ async def test_members_under_different_keys_still_meet_over_links(tmp_path: Path
 
 
 async def test_nodes_that_announce_one_address_meet_over_links_and_send_no_datagram(tmp_path: Path) -> None:
-    async with gossiping(tmp_path, 3, level=LINK_PACKETS_LEVEL, address="127.0.0.1:6700") as gossipers:
+    async with gossiping(tmp_path, 3, address="127.0.0.1:6700") as gossipers:
         await all_alive(gossipers)
         with gossipers[0].gossip.watch() as events, trio.fail_after(30):
             await gossipers[1].gossip.leave(trio.current_time() + 10)
@@ -218,15 +217,6 @@ async def test_nodes_that_announce_one_address_meet_over_links_and_send_no_datag
                 pass
         assert gossipers[0].node.server._served[LINK_PACKET.name] > 0
         assert [each.gossip.statistics().datagrams.sent for each in gossipers] == [0, 0, 0]
-
-
-async def test_an_older_node_gets_no_packet_on_its_link(tmp_path: Path) -> None:
-    async with gossiping(tmp_path, 2, level=LINK_PACKETS_LEVEL - 1, address="127.0.0.1:6700") as gossipers:
-        await all_alive(gossipers)
-        await poll(
-            lambda: "datagrams-lost" in [line.kind for line in gossipers[0].gossip.history(gossipers[1].node.id)]
-        )
-        assert [each.node.server._served[LINK_PACKET.name] for each in gossipers] == [0, 0]
 
 
 async def test_a_datagram_that_returns_to_its_sender_is_not_counted_as_refused(tmp_path: Path) -> None:

@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from mesh.errors import UnreachableError
-from mesh.link.repeats import REPEATS_LEVEL
 from mesh.peers import relay
 from tests.unit.mesh.methods import BEAT, ECHO, Text
 from tests.unit.mesh.nodes import Node, soon, wait_unlinked
@@ -19,11 +18,10 @@ from tests.unit.mesh.test_bridge import mesh
 
 
 @asynccontextmanager
-async def around_a_hosted_node(folder: Path, level: int = REPEATS_LEVEL) -> AsyncIterator[list[Node]]:
+async def around_a_hosted_node(folder: Path) -> AsyncIterator[list[Node]]:
     async with mesh(folder, 3) as (nodes, cuts):
         one, other, box = nodes
         cuts.cut(one, other)
-        one.feature_level, other.feature_level, box.feature_level = REPEATS_LEVEL, level, REPEATS_LEVEL
         for node in nodes:
             node.knows(one.member(), other.member(), replace(box.member(), is_hosted=True))
         for node in (one, other):
@@ -32,9 +30,8 @@ async def around_a_hosted_node(folder: Path, level: int = REPEATS_LEVEL) -> Asyn
         yield nodes
 
 
-@pytest.mark.parametrize("level", [REPEATS_LEVEL, REPEATS_LEVEL - 1])
-async def test_a_repeated_message_crosses_the_relay_once_unless_the_peer_is_older(tmp_path: Path, level: int) -> None:
-    async with around_a_hosted_node(tmp_path, level) as (one, other, box):
+async def test_a_repeated_message_crosses_the_relay_once(tmp_path: Path) -> None:
+    async with around_a_hosted_node(tmp_path) as (one, other, box):
         heard: list[str] = []
         other.server.register(BEAT, lambda caller, message: heard.append(message.text))
         before, text = box.peers.sent_bytes(), "x" * 3000
@@ -43,9 +40,8 @@ async def test_a_repeated_message_crosses_the_relay_once_unless_the_peer_is_olde
                 assert one.peers.repeat(other.id, BEAT, Text(text), topic=0, every_s=0.1)
                 await trio.sleep(0.1)
         assert set(heard) == {text}
-        is_new = level == REPEATS_LEVEL
-        assert one.peers.is_metered_relay(other.id) is is_new
-        assert ((box.peers.sent_bytes() - before) // len(text) < 5) is is_new
+        assert one.peers.is_metered_relay(other.id)
+        assert (box.peers.sent_bytes() - before) // len(text) < 5
 
 
 async def test_a_hosted_relay_is_seldom_asked_for_a_node_that_stays_away(

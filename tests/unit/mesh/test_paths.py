@@ -23,7 +23,7 @@ from mesh.peers.link_report import LIST_PATHS, PATHS, ListPaths, PathReport, own
 from mesh.peers.peers import LinkClosed
 from mesh.rpc.server import Caller
 from mesh.security.tls import TlsContexts, TlsStream, join_context
-from mesh.transports.address import URLS_LEVEL, is_url
+from mesh.transports.address import is_url
 from mesh.transports.kinds import Transport
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import TcpStream, dial_tcp
@@ -83,7 +83,6 @@ class Network:
 async def network(folder: Path, count: int) -> AsyncIterator[tuple[list[Node], Network]]:
     nodes = make_nodes(folder, count)
     for node in nodes:
-        node.feature_level = URLS_LEVEL
         node.server.register(ECHO, echo)
         node.server.register(LARGE, back)
         register_link_report(node.server, node.peers)
@@ -158,16 +157,6 @@ async def test_an_untrusted_node_behind_nat_is_reached_through_a_trusted_gateway
         assert not gateway.server.statistics().refused
         await call(home, untrusted)
         assert home.peers.path_status(untrusted.id).relay == gateway.id
-
-
-async def test_an_untrusted_gateway_spares_an_older_node_the_tunnel_that_it_would_refuse(tmp_path):
-    async with network(tmp_path, 3) as ((gateway, new, old), net):
-        old.feature_level = URLS_LEVEL - 1
-        net.distrust(gateway)
-        await meet_at(net, gateway)
-        new.peers.set_addresses(old.id, (new.address,))
-        with pytest.raises(UnreachableError, match="accepts no untrusted relay"):
-            await call(new, old)
 
 
 async def test_an_untrusted_node_gets_only_a_handshake_from_a_landing_and_only_a_join_from_a_join_tunnel(tmp_path):

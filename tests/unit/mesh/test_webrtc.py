@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import struct
 from collections import deque
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -17,7 +16,7 @@ from mesh.webrtc.diagnosis import Side, can_connect, explain
 from mesh.webrtc.flow import ACK, DATA, END, PAYLOAD_BYTES_MAX, Flow
 from mesh.webrtc.probe import Prober, mapped_address
 from mesh.webrtc.sdp import CANDIDATES_MAX, sanitize
-from mesh.webrtc.service import CODEC, CONNECT, SDP_BYTES_MAX, WEBRTC_LEVEL, Description, Network, Stun, WebRtc
+from mesh.webrtc.service import CODEC, CONNECT, SDP_BYTES_MAX, Description, Network, Stun, WebRtc
 from tests.unit.daemon.test_loaded_modules import AT_START, loaded_by
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_linked
 
@@ -185,22 +184,19 @@ def test_a_fresh_node_loads_only_the_entry_point() -> None:
 
 
 @pytest.mark.parametrize(
-    ("gateways", "level", "error", "words"),
+    ("gateways", "error", "words"),
     [
-        ("", WEBRTC_LEVEL, RefusedError, "no STUN server is set on a"),
-        ("a", WEBRTC_LEVEL, RefusedError, "no STUN server is set on b"),
-        ("ab", WEBRTC_LEVEL - 1, RefusedError, "b runs a version without WebRTC"),
-        ("ab", WEBRTC_LEVEL, UnreachableError, "cannot start the WebRTC process on b: No such file"),
+        ("", RefusedError, "no STUN server is set on a"),
+        ("a", RefusedError, "no STUN server is set on b"),
+        ("ab", UnreachableError, "cannot start the WebRTC process on b: No such file"),
     ],
 )
 async def test_a_node_that_cannot_take_part_says_why(
-    gateways: str, level: int, error: type[Exception], words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    gateways: str, error: type[Exception], words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`gateways` has the nodes that know of a gateway."""
     monkeypatch.setattr(process, "PROGRAM", (str(tmp_path / "missing"),))
     monkeypatch.setattr(probe, "_interfaces", lambda: ("198.51.100.1/24",))
-    hello = Node.hello
-    monkeypatch.setattr(Node, "hello", lambda node: replace(hello(node), feature_level=level))
     a, b = make_nodes(tmp_path, 2)
     names = {a.id: "a", b.id: "b"}
 

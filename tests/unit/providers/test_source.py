@@ -99,20 +99,24 @@ def test_a_clone_resolves_short_commits_and_the_tags_of_its_own_remotes(tmp_path
         assert resolved_ref(REPO, ref, tmp_path) == resolved_ref(REPO, ref, None) == ref
 
 
-def test_railway_gets_an_upload_unless_a_flag_or_the_feature_level_prevents_it(monkeypatch) -> None:
-    def source(provider: str, *, uploads: bool = True, sources: tuple[Source, ...] = (), **flags: str) -> Source:
-        known = {"services": [], "sources": [asdict(each) for each in sources], "prefix": "fc-", "uploads": uploads}
+def test_railway_gets_an_upload_unless_a_flag_prevents_it(monkeypatch) -> None:
+    def source(provider: str, *, sources: tuple[Source, ...] = (), **flags: str) -> Source:
+        known = {"services": [], "sources": [asdict(each) for each in sources], "prefix": "fc-", "uploads": True}
         return completed(NodeRequest(provider, **flags), known, ()).source
 
     monkeypatch.setattr(nodes_request, "installed_source", lambda: Source("", REPO, COMMIT))
     assert source("railway") == source("railway", sources=(Source("a/b"),)) == Source()
     assert source("railway", ref="stable") == Source("", REPO, "stable")
-    assert source("railway", uploads=False) == source("render") == Source("", REPO, COMMIT)
+    assert source("render") == Source("", REPO, COMMIT)
     monkeypatch.setattr(nodes_request, "installed_source", lambda: None)
-    steps = {"render": "git push URL.*--repo URL", "fly": "fly deploy --build-only --push", "railway": "upgrade all"}
+    steps = {
+        "render": "git push URL.*--repo URL",
+        "fly": "fly deploy --build-only --push",
+        "railway": "leave out --ref",
+    }
     for provider, text in steps.items():
         with pytest.raises(UsageError, match=text):
-            source(provider, uploads=False)
+            source(provider, ref="stable" if provider == "railway" else "")
 
 
 def test_a_container_trusts_only_the_header_that_it_is_told_of(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from storage.index.index_tables import open_index
 from storage.index.indexes import Indexes
 from storage.objects.bucket_keys import BucketKey
 from storage.objects.objects import Written
-from storage.objects.service import VERSIONS_LEVEL, Files
+from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 
 
@@ -41,9 +41,7 @@ class FakeLedger:
         self.fails: FreecloudError | None = None
         self.stale: FreecloudError | None = None  # no leader says how new this copy has to be
         self.leader: str | None = "somebody"
-        self.state: Any = SimpleNamespace(
-            part=lambda name: self.index, mesh=SimpleNamespace(feature_level=VERSIONS_LEVEL), tokens={}, members={}
-        )
+        self.state: Any = SimpleNamespace(part=lambda name: self.index, tokens={}, members={})
 
     async def propose(self, entry: ForPart, *, deadline: float) -> Committed:
         self.applied += 1
@@ -157,14 +155,22 @@ class FakeObjects:
             await emit(piece)
 
 
-def fake_files(folder: Path, objects: Any = None) -> tuple[Files, FakeLedger, FakeKeys]:
+class ChunkedFiles(Files):
+    """Behaves as if the index had no room for inline objects, so that a few bytes make a chunk."""
+
+    async def has_inline_room(self, bucket_name: str) -> bool:
+        return False
+
+
+def fake_files(folder: Path, objects: Any = None, *, inline: bool = False) -> tuple[Files, FakeLedger, FakeKeys]:
     """The index lies in a folder within this one; objects in memory, unless others are given."""
     ledger = FakeLedger(folder / "index")
     keys = FakeKeys(ledger)
     told: Any = ledger
     kept: Any = objects or FakeObjects()
     uploads = lone_uploads(lambda: ledger.slept_s)
-    return Files(told, Indexes(told), keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
+    kind = Files if inline else ChunkedFiles
+    return kind(told, Indexes(told), keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
 
 
 def lone_uploads(boottime: Callable[[], float] = trio.current_time) -> Uploads:

@@ -18,7 +18,6 @@ import trio
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits
-from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.objects.objects import Objects
 from storage.objects.versions import Versions
 from storage.s3.app import S3App
@@ -72,8 +71,7 @@ class Answer:
 class Server:
     def __init__(self, folder: Path) -> None:
         self.copies: Any = MemoryCopies()
-        self.files, self.ledger, _ = fake_files(folder, Objects(self.copies))
-        self.ledger.state.mesh.feature_level = S3_INDEX_LEVEL
+        self.files, self.ledger, _ = fake_files(folder, Objects(self.copies), inline=True)
         self.versions = Versions(self.files)
         self.keys = {KEY.access_key_id: KEY}
         self.keys_elsewhere: dict[str, AccessKey] = {}

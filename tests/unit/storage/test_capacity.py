@@ -29,9 +29,8 @@ class Disk:
         self.layout = LayoutState()
         self.told: list[Offer] = []
         self.has_quorum = True
-        self.mesh = SimpleNamespace(feature_level=3)
         member = SimpleNamespace(trusted=True)
-        state = SimpleNamespace(mesh=self.mesh, layout=self.layout, active_members=lambda: {ME: member})
+        state = SimpleNamespace(mesh=object(), layout=self.layout, active_members=lambda: {ME: member})
         ledger: Any = SimpleNamespace(state=state, propose=self._propose)
         self.offering = CapacityReporter(
             ME,
@@ -100,12 +99,3 @@ async def test_only_what_lasts_is_news_but_for_a_full_disk(tmp_path: Path) -> No
     await trio.sleep(STEADY_S)
     await disk.offering.report()
     assert disk.told[3:] == [Offer(400, True)]
-
-
-@pytest.mark.autojump
-async def test_a_mesh_with_older_nodes_is_told_nothing(tmp_path: Path) -> None:
-    disk = Disk(tmp_path)
-    disk.mesh.feature_level = 2
-    with trio.move_on_after(1000):
-        await disk.offering.run()
-    assert not disk.told

@@ -14,11 +14,10 @@ import trio
 import trio.testing
 
 from daemon.config.home import NameListFile
-from mesh.errors import ConflictError, MissingError, OutcomeUnknown, RefusedError, UnavailableError, UsageError
+from mesh.errors import ConflictError, MissingError, OutcomeUnknown, UnavailableError, UsageError
 from mesh.job import Jobs
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.index import content as content_module
-from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.maintenance.expiry import Expirer
 from storage.maintenance.rekey import Rekey
 from storage.objects import bloom, multipart
@@ -42,8 +41,7 @@ def _small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
 class Store:
     def __init__(self, folder: Path) -> None:
         self.copies: Any = MemoryCopies()
-        self.files, self.ledger, self.keys = fake_files(folder, Objects(self.copies))
-        self.ledger.state.mesh.feature_level = S3_INDEX_LEVEL
+        self.files, self.ledger, self.keys = fake_files(folder, Objects(self.copies), inline=True)
         self.multipart = Multipart(self.files)
 
     async def start(self, *parts: bytes, key: str = "film") -> UploadName:
@@ -304,19 +302,9 @@ async def test_removing_a_bucket_ends_its_uploads(tmp_path: Path) -> None:
     assert (store.copies.chunks, store.files.bucket("photos").size_bytes) == ({}, 0)
 
 
-async def test_no_upload_starts_while_a_node_is_too_old(tmp_path: Path) -> None:
-    store = await store_in(tmp_path)
-    store.ledger.state.mesh.feature_level = S3_INDEX_LEVEL - 1
-    applied = store.ledger.applied
-    with pytest.raises(RefusedError, match="too old"):
-        await store.start()
-    assert store.ledger.applied == applied
-
-
 async def test_the_census_counts_and_hands_over_parts(tmp_path: Path) -> None:
     async with kept_by(tmp_path, 3) as kept:
         files = kept.replica_audit._files
-        files._ledger.state.mesh.feature_level = S3_INDEX_LEVEL
         uploads = Multipart(files)
         name = UploadName("books", "sequel", await uploads.start("books", "sequel", Upload(""), deadline=inf))
         bucket, upload = await uploads.find(name)

@@ -24,7 +24,6 @@ from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.index.index_entries import MakeBucket
-from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.index.index_tables import open_index
 from storage.index.indexes import Indexes
 from storage.maintenance import mirror as mirror_module
@@ -248,7 +247,6 @@ async def test_one_scan_is_followed_by_the_changes_alone(tmp_path: Path, monkeyp
 async def test_parts_old_versions_and_new_encryptions_are_followed(tmp_path: Path) -> None:
     async with pair_in(tmp_path) as pair:
         await pair.report()
-        pair.ledger.state.mesh.feature_level = S3_INDEX_LEVEL
         await Versions(pair.files).set_versioning("books", on=True, deadline=inf)
         for _ in range(2):
             await pair.put("versioned")

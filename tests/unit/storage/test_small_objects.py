@@ -15,7 +15,7 @@ from storage.index.index_entries import INLINE, Content, StoredObject
 from storage.objects import service as files_module
 from storage.objects.incoming import Upload
 from storage.objects.objects import Objects, encrypt_inline
-from storage.objects.service import INLINE_LEVEL, Files
+from storage.objects.service import Files
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger, FakeObjects, fake_files
 
 NO_COPIES: Any = None
@@ -25,9 +25,8 @@ TEXT = b"the heron stands in the reeds. " * 40
 
 
 async def made(folder: Path, objects: Any = None, quota_bytes: int = 0) -> tuple[Files, FakeLedger, FakeKeys]:
-    """Files of a mesh whose nodes all know small objects, with an empty bucket."""
-    files, ledger, keys = fake_files(folder, objects or Objects(NO_COPIES))
-    ledger.state.mesh.feature_level = INLINE_LEVEL
+    """Files that store small objects inline, with an empty bucket."""
+    files, ledger, keys = fake_files(folder, objects or Objects(NO_COPIES), inline=True)
     await files.make_bucket("photos", quota_bytes, deadline=1)
     return files, ledger, keys
 
@@ -102,17 +101,14 @@ async def test_it_is_sealed_anew_when_a_node_was_removed(tmp_path: Path) -> None
     assert await contents(files, "a") == TEXT
 
 
-async def test_what_is_larger_or_comes_too_early_or_when_the_index_is_full_has_chunks(
+async def test_what_is_larger_or_when_the_index_is_full_has_chunks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    files, ledger, _ = await made(tmp_path, FakeObjects())
+    files, _, _ = await made(tmp_path, FakeObjects())
     assert (await put(files, "large", bytes(INLINE_OBJECT_BYTES_MAX + 1))).content.depth == 0
     assert await contents(files, "large") == bytes(INLINE_OBJECT_BYTES_MAX + 1)
     assert (await put(files, "empty", b"")).content.depth == 0
     assert (await put(files, "small", bytes(INLINE_OBJECT_BYTES_MAX))).content.depth == INLINE
-    ledger.state.mesh.feature_level = INLINE_LEVEL - 1
-    assert (await put(files, "early", b"one")).content.depth == 0
-    ledger.state.mesh.feature_level = INLINE_LEVEL
     monkeypatch.setattr(files_module, "INLINE_WEIGHT_MAX", 500)
     assert (await put(files, "late", b"one")).content.depth == 0
 

@@ -17,8 +17,7 @@ from tests.unit.storage.test_files import PLAIN, stream
 CONTENT = bytes(range(256)) * 100
 
 
-async def with_system_bucket(files, mesh):
-    mesh.feature_level = 24
+async def with_system_bucket(files):
     system = files.with_system_buckets()
     for _ in range(2):
         await system.ensure_system_bucket("_volumes", deadline=1)
@@ -27,8 +26,7 @@ async def with_system_bucket(files, mesh):
 
 
 async def test_only_the_mesh_creates_one_and_only_under_such_a_name(tmp_path):
-    files, ledger, keys = fake_files(tmp_path)
-    ledger.state.mesh.feature_level = 24
+    files, _, keys = fake_files(tmp_path)
     with pytest.raises(UsageError, match="invalid bucket name"):
         await files.make_bucket("_volumes", deadline=1)
     with pytest.raises(MissingError):
@@ -40,7 +38,7 @@ async def test_only_the_mesh_creates_one_and_only_under_such_a_name(tmp_path):
 
 async def test_an_s3_key_for_all_buckets_does_not_reach_it(tmp_path):
     server = await s3_server(tmp_path)
-    system = await with_system_bucket(server.files, server.ledger.state.mesh)
+    system = await with_system_bucket(server.files)
     before = system.bucket("_volumes")
     answers = [
         await server.ask("PUT", "/photos/b", x_amz_copy_source="_volumes/a"),
@@ -59,7 +57,7 @@ async def test_an_s3_key_for_all_buckets_does_not_reach_it(tmp_path):
 
 async def test_its_chunks_are_kept_and_re_encrypted(tmp_path):
     files, ledger, keys = fake_files(tmp_path, Objects(MemoryCopies()))
-    system = await with_system_bucket(files, ledger.state.mesh)
+    system = await with_system_bucket(files)
     (name,) = [name async for name in files.chunks_of(system.bucket("_volumes"), system.find("_volumes", "a").content)]
     assert name in await files.needed_chunks()
     keys.renew(keys.remove_a_node())
@@ -71,7 +69,6 @@ async def test_its_chunks_are_kept_and_re_encrypted(tmp_path):
 
 async def test_the_file_api_does_not_reach_it(tmp_path):
     async with api(tmp_path) as client:
-        client.mesh.feature_level = 24
         system = client.files.with_system_buckets()
         await system.ensure_system_bucket("_volumes", deadline=1)
         await system.put("_volumes", "a", stream(CONTENT), PLAIN, change_s=1)

@@ -6,28 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from mesh.errors import ExhaustedError, MissingError, RefusedError, UsageError
+from mesh.errors import ExhaustedError, MissingError, UsageError
 from storage.index.index_rules import version_name
-from storage.objects.service import FEATURE_LEVEL
 from storage.objects.versions import Versions
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.test_files import PLAIN, stream
-
-
-async def test_a_mesh_with_an_older_node_keeps_none(tmp_path: Path) -> None:
-    """That one would stop at the first entry about them."""
-    files, ledger, _ = fake_files(tmp_path)
-    versions = Versions(files)
-    await files.make_bucket("photos", deadline=1)
-    await files.put("photos", "a", stream(b"one"), PLAIN, change_s=1)
-    ledger.state.mesh.feature_level = FEATURE_LEVEL
-    applied = ledger.applied
-    with pytest.raises(RefusedError, match="too old to use this feature"):
-        await versions.set_versioning("photos", on=True, deadline=1)
-    for change in (versions.restore, versions.remove):
-        with pytest.raises(RefusedError):
-            await change("photos", "a", "null", deadline=1)
-    assert ledger.applied == applied, "nothing was even proposed"
 
 
 async def test_pages_go_on_within_a_key_whatever_it_is_called(tmp_path: Path) -> None:

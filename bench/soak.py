@@ -66,7 +66,6 @@ def parts(smoke: bool) -> tuple[Part, ...]:
             "cut_graphs", "Five voters under every way in which links can be missing.", *(("--kinds",) if smoke else ())
         ),
         sim("collecting", "What no object needs goes, and nothing else.", *schedules),
-        sim("upgrading", "The program from before files beside this one.", "--seeds", "1" if smoke else "60"),
         Part("fuzz", ("-m", "tests.fuzz.run", "--inputs", "9000" if smoke else "10000000"), FUZZ),
         *sql_answers(smoke),
         Part("sql.conversations", talks, "PostgreSQL's conversations, and appended lists, with three real daemons."),

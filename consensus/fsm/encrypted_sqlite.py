@@ -3,7 +3,7 @@
 The cipher is AEGIS-256 with a fresh nonce for each page write, also in the write-ahead log, so an altered page is
 always detected. An older version of the same page is not; only comparing digests between nodes finds that.
 
-A reader must decrypt pages again after another process has written. With ChaCha20-Poly1305, which older versions used,
+A reader must decrypt pages again after another process has written. With ChaCha20-Poly1305
 that costs 18 µs per page and dominates a short statement; with AEGIS it costs 2 µs.
 
 The SQLite library takes 2 MiB of memory, so import this module lazily.
@@ -28,7 +28,7 @@ CACHE_BYTES = 1024 * 1024
 """Page cache size per connection. A transaction that changes more spills pages before it commits."""
 
 CIPHER, OLD_CIPHER = "aegis", "chacha20"
-"""The library's names for the current and the legacy cipher. A file keeps the one that it was created with."""
+"""The library's names for the current and the legacy cipher. Version 0.3.0 sends its copies in the legacy one."""
 
 ENCRYPTING_VFS = "multipleciphers-unix"
 
@@ -75,15 +75,8 @@ def _attach(connection: apsw.Connection, path: str, key: bytes) -> None:
     assert len(key) == KEY_BYTES, "a passphrase would take SQLite 30 ms each time"
     connection.set_busy_timeout(BUSY_TIMEOUT_MS)
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-
-    def attach(cipher: str) -> None:
-        uri = f"file:{quote(path)}?mode=ro&vfs={ENCRYPTING_VFS}&cipher={cipher}"  # without the key: errors quote it
-        connection.execute("ATTACH ? AS store KEY ?", (uri, f"x'{key.hex()}'"), can_cache=False)
-
-    try:
-        attach(CIPHER)
-    except apsw.NotADBError:
-        attach(OLD_CIPHER)
+    uri = f"file:{quote(path)}?mode=ro&vfs={ENCRYPTING_VFS}&cipher={CIPHER}"  # without the key: errors quote it
+    connection.execute("ATTACH ? AS store KEY ?", (uri, f"x'{key.hex()}'"), can_cache=False)
     connection.pragma("cache_size", -(CACHE_BYTES // 1024), schema="store")
 
 
@@ -113,12 +106,12 @@ def _open_with(cipher: str, path: str, key: bytes, cache_bytes: int) -> apsw.Con
     return connection
 
 
-def copy_into(connection: apsw.Connection, path: str, key: bytes, *, cipher: str = CIPHER) -> None:
+def copy_into(connection: apsw.Connection, path: str, key: bytes) -> None:
     """Copy the connection's current state into a new file, encrypted with `key`.
 
     Every page is authenticated as it is read. Writers and other threads are not blocked. The copy is not synced.
     """
-    connection.execute("VACUUM INTO ?", (f"file:{quote(path)}?cipher={cipher}&key=x'{key.hex()}'",), can_cache=False)
+    connection.execute("VACUUM INTO ?", (f"file:{quote(path)}?cipher={CIPHER}&key=x'{key.hex()}'",), can_cache=False)
 
 
 def sync(path: str) -> None:

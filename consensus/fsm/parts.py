@@ -147,17 +147,6 @@ class StoredPart(Part, Protocol):
 
 
 @runtime_checkable
-class MigratedPart(Protocol):
-    """A file-backed sub-state-machine that older versions stored whole in their snapshots."""
-
-    def migrate_snapshot(self, payload: bytes, at: int) -> bytes:
-        """Migrate the data in an old-format Raft snapshot at index `at` into the state machine's own file.
-
-        Return the snapshot in the current format, which holds only the file's log position.
-        """
-
-
-@runtime_checkable
 class GaplessPart(Protocol):
     """A file-backed state machine whose Raft entries are valid only if no earlier ones were lost.
 

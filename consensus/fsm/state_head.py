@@ -85,6 +85,11 @@ def upgrade_schema(connection: apsw.Connection, tables: Tables) -> Head:
             f"{connection.filename} was written by a newer version of freecloud", hint="upgrade this node"
         )
     head = Head(changes, applied, term, note)
+    if any(old not in tables.upgrades for old in range(found, tables.version)):
+        raise UpgradeNeeded(
+            f"{connection.filename} was written by a development build of freecloud",
+            hint="start version 0.3.0 once, which converts it",
+        )
     if found < tables.version:
         with connection:
             for old in range(found, tables.version):

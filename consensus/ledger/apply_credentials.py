@@ -19,9 +19,6 @@ from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missin
 from consensus.ledger.sessions import add_session
 from mesh.errors import Kind
 
-SESSION_LIMIT_LEVEL = 3
-"""The first feature level with a per-proposer session limit. Replicas that disagreed on it would diverge."""
-
 OLD_KEY = Refused(
     "key.old",
     Kind.CONFLICT.value,
@@ -33,8 +30,7 @@ OLD_KEY = Refused(
 
 def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
     limits = facts.limits
-    per_node_max = limits.sessions_per_node if facts.founded.feature_level >= SESSION_LIMIT_LEVEL else None
-    return done(add_session(facts.sessions, context, total_max=limits.sessions, per_node_max=per_node_max))
+    return done(add_session(facts.sessions, context, total_max=limits.sessions, per_node_max=limits.sessions_per_node))
 
 
 def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:

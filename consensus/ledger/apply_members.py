@@ -35,24 +35,6 @@ from mesh.security.validation import NAME_CHARS_MAX
 INVITE_USES_MAX = 100
 INVITE_LIFE_MS_MAX = 30 * 24 * 3600 * 1000
 
-RETIRE_HELD_KEYS_LEVEL = 3
-"""The first feature level at which removing a member rotates the mesh keys only if that member held them.
-
-A rotation gives every bucket a new key, and untrusted nodes are removed often.
-"""
-
-
-UNTRUSTED_IGNORED_LEVEL = 6
-"""The first feature level at which untrusted members do not hold back upgrades.
-
-They apply no entries, and one that claimed a low level could otherwise block new features for the whole mesh.
-"""
-
-
-def must_upgrade(member: Member, mesh_level: int) -> bool:
-    """Return whether this member must be upgraded before the cluster can enable newer features."""
-    return member.trusted or mesh_level < UNTRUSTED_IGNORED_LEVEL
-
 
 def create_mesh(facts: Facts, entry: CreateMesh, context: Context) -> Result:
     if facts.mesh is not None:
@@ -211,7 +193,7 @@ def remove_member(facts: Facts, entry: RemoveMember, context: Context) -> Result
         del facts.sessions[session.session_id]
     for key in list(facts.keys.values()):
         shares = tuple(share for share in key.shares if share.node_id != entry.node_id)
-        if len(shares) < len(key.shares) or facts.founded.feature_level < RETIRE_HELD_KEYS_LEVEL:
+        if len(shares) < len(key.shares):  # only then, because a rotation gives every bucket a new key
             facts.keys[key.purpose, key.generation] = replace(key, shares=shares, retire=True)
     return done(member.name)
 
@@ -348,7 +330,7 @@ def raise_feature_level(facts: Facts, entry: RaiseFeatureLevel, context: Context
         member.name
         for member in facts.members.values()
         if member.status is not MemberStatus.REMOVED
-        and must_upgrade(member, facts.founded.feature_level)
+        and member.trusted  # the others apply no entries, and one that claimed a low level could block the mesh
         and member.feature_level < entry.level
     ]
     if behind:

@@ -22,9 +22,7 @@ FOLLOWS_MAX = 16
 """The most boots remembered while it is unknown which was registered. If that one is forgotten, the node resyncs."""
 
 _MAGIC_STEM = b"fc-boot"
-_MAGIC_1 = b"fc-boot1"  # the old format, with only the counter
 _MAGIC = b"fc-boot2"
-_STORED_1 = struct.Struct("<8sQ")
 _STORED = struct.Struct("<8sQQB")
 _MARK = struct.Struct("<16sQ8s")
 _CRC = struct.Struct("<I")
@@ -55,7 +53,7 @@ def begin_boot(
         UpgradeNeeded: A newer version wrote the file.
     """
     counter, saved_fingerprint, follows = _load(disk) if BOOT_FILE in disk.list() else (0, fingerprint, ())
-    saved_fingerprint = saved_fingerprint or fingerprint  # older versions did not record it
+    saved_fingerprint = saved_fingerprint or fingerprint  # an untrusted node records none
     boot = BootMark(store_id, counter + 1, random_bytes(NONCE_BYTES))
     # Always keep the first, which is known to be registered; the others may or may not be.
     kept = (*follows[:1], *follows[1:][-(FOLLOWS_MAX - 2) :], boot)
@@ -85,12 +83,11 @@ def _load(disk: Disk) -> tuple[int, int, tuple[BootMark, ...]]:
     payload = read_file(disk, BOOT_FILE)
     packed, crc = payload[: -_CRC.size], payload[-_CRC.size :]
     if crc == _CRC.pack(zlib.crc32(packed)):
-        if packed.startswith(_MAGIC_STEM) and packed[:8] not in (_MAGIC_1, _MAGIC):
+        if packed.startswith(_MAGIC_STEM) and packed[:8] != _MAGIC:
             raise UpgradeNeeded(
-                "the boot counter was written by a newer version of freecloud", hint="upgrade this node"
+                "the boot counter was written by a newer version of freecloud, or by a development build",
+                hint="install the version that last ran in this state directory",
             )
-        if packed[:8] == _MAGIC_1 and len(packed) == _STORED_1.size:
-            return _STORED_1.unpack(packed)[1], 0, ()
         if packed[:8] == _MAGIC and len(packed) >= _STORED.size:
             _, counter, fingerprint, count = _STORED.unpack_from(packed)
             if len(packed) == _STORED.size + count * _MARK.size:

@@ -14,7 +14,6 @@ from enum import Enum
 from math import inf
 
 from consensus.layout.duty import MOVED_AFTER_S, LayoutDuty
-from consensus.ledger.apply_members import must_upgrade
 from consensus.ledger.ledger_entries import (
     ChangeMember,
     DropKey,
@@ -154,9 +153,8 @@ class Duties:
         entries += self._promotion(now, members, alive_nodes, group, wake_times)
         entries += self._layout.plan(now, now_ms, state, alive_nodes, wake_times)
         if state.mesh is not None:
-            known = state.mesh.feature_level
-            level = min((each.feature_level for each in members.values() if must_upgrade(each, known)), default=0)
-            if level > known:
+            level = min((each.feature_level for each in members.values() if each.trusted), default=0)
+            if level > state.mesh.feature_level:
                 entries.append(RaiseFeatureLevel(level))
         if group.changing:
             return Plan(tuple(entries), None, min(wake_times))

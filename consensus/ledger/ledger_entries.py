@@ -60,13 +60,13 @@ class CreateMesh:
     keys: tuple[KeyGeneration, ...]
 
 
-@LEDGER.message("ledger.add-invite", version=2, upgrades={1: lambda fields: [*fields, 0]})
+@LEDGER.message("ledger.add-invite", version=2)
 @dataclass(frozen=True, slots=True)
 class AddInvite:
     """Adds an invite that is valid for `life_ms` by the leader's clock, because the issuer's clock may be wrong."""
 
     invite: Invite
-    life_ms: int  # 0 from older versions: use the invite's own `expires_ms`
+    life_ms: int  # 0: use the invite's own `expires_ms`
     made_by: str = added(30, "")  # as in `PutApiToken`
 
 
@@ -86,7 +86,7 @@ class Admit:
     shares: tuple[KeyShare, ...]  # the mesh keys, encrypted for the joiner by the admitting node
 
 
-@LEDGER.message("ledger.remove-member", version=2, upgrades={1: lambda fields: [*fields, []]})
+@LEDGER.message("ledger.remove-member", version=2)
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
     """The Raft entry that removes a member from the cluster.
@@ -99,7 +99,7 @@ class RemoveMember:
     relies_on: tuple[NodeId, ...] = ()
 
 
-@LEDGER.message("ledger.change-member", version=2, upgrades={1: lambda fields: [*fields, []]})
+@LEDGER.message("ledger.change-member", version=2)
 @dataclass(frozen=True, slots=True)
 class ChangeMember:
     """Updates a member's settings; None leaves a field unchanged."""
@@ -116,7 +116,7 @@ class ChangeMember:
     set_labels: Labels = ()  # merged into the existing labels; an empty value removes one
 
 
-@LEDGER.message("ledger.register-boot", version=2, upgrades={1: lambda fields: [*fields, [], False]})
+@LEDGER.message("ledger.register-boot", version=2)
 @dataclass(frozen=True, slots=True)
 class RegisterBoot:
     """The Raft entry that records a node's startup, so that stale or cloned copies of its disk are detected.
@@ -281,13 +281,13 @@ class Unassign:
 # --- credentials ----------------------------------------------------------------------------------------------
 
 
-@LEDGER.message("ledger.put-api-token", version=2, upgrades={1: lambda fields: [*fields, 0]})
+@LEDGER.message("ledger.put-api-token", version=2)
 @dataclass(frozen=True, slots=True)
 class PutApiToken:
     """Adds an API token that is valid for `life_ms` by the leader's clock."""
 
     token: ApiToken
-    life_ms: int = 0  # 0 from older versions: use the token's own `expires_ms`
+    life_ms: int = 0  # 0 for a restored token: use its own `expires_ms`
     made_by: str = added(30, "")  # the id of a user's token; the entry is refused if that one was revoked meanwhile
 
 
@@ -301,7 +301,7 @@ NO_SECRET = b"absent"
 """As `PutSecret.expected_mark`: store the secret only if it does not exist."""
 
 
-@LEDGER.message("ledger.put-secret", version=2, upgrades={1: lambda fields: [*fields, b""]})
+@LEDGER.message("ledger.put-secret", version=2)
 @dataclass(frozen=True, slots=True)
 class PutSecret:
     secret: SecretRecord

@@ -188,7 +188,6 @@ class Context:
     term: int  # index and term identify an entry; the index alone can be reused
     time_ms: int  # the leader's, from the proposal
     proposer: NodeId
-    feature_level: int = 0  # the mesh's; set only for the ledger's file-backed sub-state-machines
 
 
 def done(detail: str = "") -> Done:

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from types import MappingProxyType
 
 from consensus.fsm.part_batch import PartBatch
-from consensus.fsm.parts import CHECK, GaplessPart, MigratedPart, Part, StoredPart
+from consensus.fsm.parts import CHECK, GaplessPart, Part, StoredPart
 from consensus.groups.directory import Directory
 from consensus.layout.state import LayoutState
 from consensus.ledger import apply_credentials, apply_members
@@ -305,7 +305,6 @@ class LedgerState:
             if entry.payload == CHECK:
                 self._batch.end()  # commit first, so that all nodes digest the same state
             elif entry.part in self.stored_parts:
-                context.feature_level = self._facts.founded.feature_level
                 self._batch.begin(self.stored_parts[entry.part])
                 return self._parts[entry.part].run(entry.payload, context)
             elif entry.part in (self.hosted_part.name, self.services.name):
@@ -354,8 +353,7 @@ class LedgerState:
         """
         message, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
-            section = held.get(name, b"")
-            part.restore(part.migrate_snapshot(section, message.applied) if isinstance(part, MigratedPart) else section)
+            part.restore(held.get(name, b""))
         self._facts = from_snapshot(message, self._facts.limits)
         self.members = MappingProxyType(self._facts.members)
         self.applied = self.members_at = message.applied

@@ -31,7 +31,7 @@ class PositionRequest:
     """Requests a node's last log position, for choosing the node to recover from."""
 
 
-@LEDGER.message("recover.position", version=2, upgrades={1: lambda fields: [*fields, True]})
+@LEDGER.message("recover.position", version=2)
 @dataclass(frozen=True, slots=True)
 class Survivor:
     """A reachable member's Raft log position, used to choose the node to recover from after quorum loss.

@@ -10,14 +10,14 @@ from consensus.ledger.records import Session
 from mesh.errors import Kind
 
 
-def add_session(sessions: dict[bytes, Session], context: Context, *, total_max: int, per_node_max: int | None) -> str:
+def add_session(sessions: dict[bytes, Session], context: Context, *, total_max: int, per_node_max: int) -> str:
     """Open a session that deduplicates a node's Raft proposals, and return its id in hex.
 
     At the total or per-proposer limit, evict the least recently used session.
     """
     candidates = list(sessions.values())
     own = [session for session in candidates if session.node_id == context.proposer]
-    if per_node_max is not None and len(own) >= per_node_max:
+    if len(own) >= per_node_max:
         candidates, total_max = own, per_node_max
     if (surplus := len(candidates) - total_max + 1) > 0:
         for old in sorted(candidates, key=lambda session: (session.last_index, session.session_id))[:surplus]:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import Any
 
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -347,14 +346,7 @@ REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, Sna
 """The message types that are ignored unless the sender is in the receiver's configuration."""
 
 
-def _sender_without_boot_chain(fields: list[Any]) -> list[Any]:
-    """Upgrade a version 1 Raft message, which lacks the sender's history ("thread") of startups, with an empty one."""
-    return [
-        [*field, []] if position == 3 and isinstance(field, list) else field for position, field in enumerate(fields)
-    ]
-
-
-@RAFT.message("raft.envelope", version=2, upgrades={1: _sender_without_boot_chain})
+@RAFT.message("raft.envelope", version=2)
 @dataclass(frozen=True, slots=True)
 class Envelope:
     group: int

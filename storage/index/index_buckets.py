@@ -27,7 +27,7 @@ CREATE_SETTINGS = (
 _COLUMNS = "number, record, objects, size_bytes, weight, sealed, old_versions, settings"
 _FIND = f"SELECT {_COLUMNS} FROM buckets WHERE name = ?"  # noqa: S608  # a constant of this file
 _EACH = f"SELECT {_COLUMNS} FROM buckets WHERE name >= ? ORDER BY name"  # noqa: S608  # so is this
-_MAKE = "INSERT INTO buckets (number, name, record, objects, size_bytes, weight, sealed) VALUES (?, ?, ?, 0, 0, 0, x'')"
+_MAKE = "INSERT INTO buckets (name, record, objects, size_bytes, weight, sealed) VALUES (?, ?, 0, 0, 0, x'')"
 _SET = "UPDATE buckets SET record = ?, settings = ? WHERE number = ?"
 _REMOVE = "DELETE FROM buckets WHERE number = ?"
 _COUNT = "UPDATE buckets SET objects = ?, size_bytes = ?, weight = ?, sealed = ?, old_versions = ? WHERE number = ?"
@@ -92,10 +92,10 @@ class Buckets:
             self._weight = sum(bucket.weight for bucket in self.each())
         return self._weight
 
-    def make(self, name: str, bucket_id: str, created_ms: int, quota_bytes: int, number: int | None = None) -> None:
-        """Create a bucket. Without a `number` it gets the one after the highest."""
+    def make(self, name: str, bucket_id: str, created_ms: int, quota_bytes: int) -> None:
+        """Create a bucket, whose number is the one after the highest."""
         record = BucketRecord(name, bucket_id, created_ms, quota_bytes, ())
-        self._state.run(_MAKE, (number, name, INDEX.encode(record)))
+        self._state.run(_MAKE, (name, INDEX.encode(record)))
 
     def remove(self, bucket: BucketFacts) -> None:
         if bucket.weight:  # of its incomplete uploads

@@ -310,11 +310,7 @@ class Version:
     record: VersionRecord
 
 
-@INDEX.message(
-    "files.bucket-settings",
-    version=3,
-    upgrades={1: lambda fields: [*fields, []], 2: lambda fields: [*fields, 0]},
-)
+@INDEX.message("files.bucket-settings", version=3)
 @dataclass(frozen=True, slots=True)
 class BucketSettings:
     """A bucket's versioning and expiry settings. They are stored only once something has been set."""
@@ -330,7 +326,7 @@ class ImportedSettings(BucketSettings):
     """The settings of a bucket that was imported from a backup.
 
     They add an offset to new object version numbers, so that these sort after the imported ones. Other buckets keep
-    plain `BucketSettings`, which nodes running older releases can read.
+    plain `BucketSettings`.
     """
 
     version_offset: int = 0  # added to log indexes, so that new versions sort after the imported ones

@@ -15,10 +15,9 @@ from consensus.fsm.parts import ReceivedPart
 from consensus.fsm.sqlite_part import RESULT_TABLES, SqlitePart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Tables
-from consensus.groups.directory import GROUPS_LEVEL
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context, conflict, done, missing, refused, usage
-from mesh.errors import ProtocolError
+from mesh.errors import ProtocolError, UpgradeNeeded
 from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, change_time_ms, content_problem
 from storage.index.index_entries import (
     FILES,
@@ -69,44 +68,54 @@ from storage.index.index_rules import (
 )
 
 if TYPE_CHECKING:
+    import apsw
+
     from storage.index.index_uploads import UploadTables
 
 KEYS_MAX = 1000
 """The most keys on one page."""
 
-FIRST_TABLES = (*RESULT_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS)
-SECOND_TABLES = (*CREATE_SETTINGS, *CREATE_VERSIONS)
-INDEX_TABLES = Tables(3, (*FIRST_TABLES, *SECOND_TABLES, *CREATE_INLINE), {1: SECOND_TABLES, 2: CREATE_INLINE})
-
-WHOLE_INDEX = b"\x93\xabfiles.index"
-"""The prefix of an old-format snapshot that holds the whole index. No snapshot marker starts with it."""
+INDEX_TABLES = Tables(
+    3, (*RESULT_TABLES, *CREATE_BUCKETS, *CREATE_OBJECTS, *CREATE_SETTINGS, *CREATE_VERSIONS, *CREATE_INLINE)
+)
 
 
 def open_index(
     folder: Path, key: bytes, *, name: str = PART, has_others: Callable[[], bool] = lambda: True
 ) -> SqlitePart[IndexTables]:
     """Open the index in a folder; blocks. See `SqlitePart` for `has_others` and the errors."""
-    return IndexPart(name, folder, partial(_open_state, key=key), IndexTables, has_others=has_others)
+    open_state = partial(SqliteState, key=key, tables=INDEX_TABLES)
+    return IndexPart(name, folder, open_state, IndexTables, has_others=has_others)
 
 
-def _open_state(folder: Path, key: bytes) -> SqliteState:
-    state = SqliteState(folder, key, INDEX_TABLES)
+def open_ledger_index(
+    folder: Path, key: bytes, *, has_others: Callable[[], bool] = lambda: True
+) -> SqlitePart[IndexTables]:
+    """Open the index in the cluster state, which has no buckets, but records the entries that it has refused.
 
-    def convert(_: object) -> None:
-        if state.row("SELECT 1 FROM pragma_table_info('buckets') WHERE name = 'sealed'") is None:
-            from storage.index.migrate_v1 import convert_tables
+    Raises:
+        UpgradeNeeded: It has a bucket. A peer's copy is checked too. See `SqlitePart` for the other errors.
+    """
 
-            convert_tables(state)
+    def open_state(path: Path) -> SqliteState:
+        state = SqliteState(path, key, INDEX_TABLES)
+        state.on_opened(_refuse_buckets)
+        return state
 
-    state.on_opened(convert)  # a peer's copy may have the earliest tables too
-    return state
+    return IndexPart(PART, folder, open_state, partial(IndexTables, takes_buckets=False), has_others=has_others)
+
+
+def _refuse_buckets(connection: apsw.Connection) -> None:
+    if names := [name for (name,) in connection.execute("SELECT name FROM buckets ORDER BY name")]:
+        raise UpgradeNeeded(
+            "cannot open buckets that are indexed in the cluster state",
+            why=f"a development build created {', '.join(map(str, names))}",
+            hint="start version 0.3.0, download their files, and remove and recreate these buckets",
+        )
 
 
 class IndexPart(SqlitePart["IndexTables"]):
-    """Plugs the object index into a Raft group's state machine.
-
-    It can also import an index from an old snapshot of the cluster state (see `MigratedPart`).
-    """
+    """Plugs the object index into a Raft group's state machine."""
 
     watcher: Callable[[bytes | None], None] | None = None
     """Is called with each entry that has changed the index, or with None after the whole file was replaced."""
@@ -127,23 +136,6 @@ class IndexPart(SqlitePart["IndexTables"]):
 
         return install_and_notify
 
-    def check(self, payload: bytes) -> None:
-        if payload.startswith(WHOLE_INDEX):
-            from storage.index.migrate_v1 import read_snapshot
-
-            read_snapshot(payload)
-        else:
-            super().check(payload)
-
-    def migrate_snapshot(self, payload: bytes, at: int) -> bytes:
-        if not payload.startswith(WHOLE_INDEX):
-            return payload
-        from storage.index.migrate_v1 import fill
-
-        fill(self._state, payload, at)
-        self._required_entry = None
-        return self.snapshot(at)
-
 
 class IndexTables(IndexReader):
     """The replicated object index at one log position, and the code that applies entries to it.
@@ -151,10 +143,12 @@ class IndexTables(IndexReader):
     Args:
         state: The SQLite state that contains `INDEX_TABLES`.
         weight_max: The limit on the total size of the records. It must be equal on all replicas.
+        takes_buckets: False for the index in the cluster state.
     """
 
-    def __init__(self, state: SqliteState, *, weight_max: int = WEIGHT_MAX) -> None:
+    def __init__(self, state: SqliteState, *, weight_max: int = WEIGHT_MAX, takes_buckets: bool = True) -> None:
         super().__init__(state)
+        self._takes_buckets = takes_buckets
         self._weight_max = weight_max
 
     @property
@@ -171,9 +165,7 @@ class IndexTables(IndexReader):
         try:
             change: object = FILES.decode(payload)
         except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
-            return self._run_v1(payload, context) or refused(
-                "unreadable", "this entry about files cannot be read", str(error)
-            )
+            return refused("unreadable", "this entry about files cannot be read", str(error))
         match change:
             case MakeBucket():
                 return self._make_bucket(change, context)
@@ -203,25 +195,16 @@ class IndexTables(IndexReader):
                 return apply_import(change, self._buckets, self._objects, self._weight_max)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
-    def _run_v1(self, payload: bytes, context: Context) -> Result | None:
-        """Apply an entry in the earliest format. Return None if it is not one."""
-        from storage.index.migrate_v1 import number_of, read_entry
-
-        change = read_entry(payload)
-        if isinstance(change, MakeBucket):
-            return self._make_bucket(change, context, number_of(change.name))
-        return None if change is None else self._put(change, context)
-
-    def _make_bucket(self, change: MakeBucket, context: Context, number: int | None = None) -> Result:
+    def _make_bucket(self, change: MakeBucket, context: Context) -> Result:
         if not (SYSTEM_BUCKET_NAME if isinstance(change, MakeSystemBucket) else BUCKET_NAME).fullmatch(change.name):
             return invalid_bucket_name(change.name)
         if why := quota_problem(change.quota_bytes):
             return usage("no bucket can have this quota", why)
         if self.bucket(change.name) is not None:
             return conflict(f"there is a bucket {change.name} already", "")
-        if context.feature_level >= GROUPS_LEVEL:  # set only for the index in the cluster state
+        if not self._takes_buckets:
             return refused("bucket.elsewhere", "new buckets lie in groups of their own", hint="try again")
-        self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes, number)
+        self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes)
         return done(change.name)
 
     def _remove_bucket(self, name: str) -> Result:

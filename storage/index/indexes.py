@@ -1,8 +1,4 @@
-"""Maps each bucket by name to one of sixteen Raft groups, so that all changes to a bucket are totally ordered.
-
-Buckets created before the groups existed stay in the log of the ledger (the cluster state). No bucket is added there
-afterwards, so a ledger replica that knows the groups also knows all such buckets.
-"""
+"""Maps each bucket by name to one of sixteen Raft groups, so that all changes to a bucket are totally ordered."""
 
 from __future__ import annotations
 
@@ -15,9 +11,7 @@ from typing import cast
 
 import trio
 
-from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups import SLOTS
-from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.placement import ARC
 from consensus.groups.reconciler import key_floor_of
@@ -29,11 +23,11 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
-from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError, UsageError
+from mesh.errors import ConflictError, MissingError, UnavailableError, UsageError
 from mesh.names import NodeId
 from storage.index.index_buckets import CACHED_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
-from storage.index.index_rules import PART, no_bucket
+from storage.index.index_rules import no_bucket
 from storage.index.index_tables import IndexPart, IndexTables
 from storage.replication.redundancy import Log, Redundancy
 
@@ -56,6 +50,10 @@ def slot_of(bucket_name: str) -> int:
     return SLOTS[partition_of(bucket_name.encode(errors="surrogatepass")) // ARC]
 
 
+def _part_of(hosted: HostedGroup) -> IndexPart:
+    return cast(IndexPart, hosted.part)
+
+
 def _adds_data(change: Change) -> bool:
     if isinstance(change, ChangeUpload):
         return change.adds_data
@@ -74,8 +72,8 @@ class Indexes:
     """Routes this node's reads and proposals to the object index that holds each bucket.
 
     Args:
-        ledger: The cluster state, which holds the legacy index and lists the Raft groups.
-        groups: The Raft groups with the other indexes, or None if the mesh predates them.
+        ledger: The cluster state, which holds the bucket keys and lists the Raft groups.
+        groups: The Raft groups with the indexes.
         redundancy: Holds back new objects and buckets until two nodes have them. With None, a commit is enough.
         is_down: Returns whether a node is taken to be down. Reads do not wait for a quorum of such nodes.
     """
@@ -83,7 +81,7 @@ class Indexes:
     def __init__(
         self,
         ledger: Ledger,
-        groups: Groups | None = None,
+        groups: Groups,
         redundancy: Redundancy | None = None,
         is_down: Callable[[NodeId], bool] | None = None,
     ) -> None:
@@ -104,23 +102,20 @@ class Indexes:
             MissingError: There is no such index, and hence no such bucket.
             UnavailableError: This node has no copy for now.
         """
-        log = self._log_of(bucket_name)
-        if log is None and slot_of(bucket_name) in self._ledger.state.directory.groups:
+        slot = slot_of(bucket_name)
+        if (hosted := self._groups.hosted.get(slot)) is not None:
+            return self._opened(hosted)
+        if slot in self._ledger.state.directory.groups:
             raise UnavailableError("this node has not opened the index of this bucket yet", hint="try another node")
-        if log is None:
-            raise error_of(no_bucket(bucket_name))
-        return self._opened(log)
+        raise error_of(no_bucket(bucket_name))
 
     def each(self) -> Iterator[Opened]:
         """Yield the indexes that have ever had an entry. The others stay closed."""
-        logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
-        parts = [(log, self._part_of(log)) for log in logs]
-        return (partial(self._opened, log) for log, part in parts if part.applied or part.required_entry is not None)
+        return (opened for part, opened in self.parts().items() if part.applied or part.required_entry is not None)
 
     def parts(self) -> dict[IndexPart, Opened]:
         """Return the state machine of every index on this node, with the function that opens it."""
-        logs: list[Log] = [self._ledger, *(() if self._groups is None else self._groups.hosted.values())]
-        return {cast(IndexPart, self._part_of(log)): partial(self._opened, log) for log in logs}
+        return {_part_of(hosted): partial(self._opened, hosted) for hosted in self._groups.hosted.values()}
 
     def available_buckets(self) -> list[BucketFacts]:
         """List the buckets by name, except those of `unavailable` indexes. So a missing bucket proves nothing."""
@@ -131,41 +126,20 @@ class Indexes:
         return sorted(found, key=lambda bucket: bucket.name)
 
     def unavailable(self) -> list[int]:
-        """List the slots of the indexes that this node has no copy of yet. Slot 0 is the cluster state's."""
-        logs: dict[int, Log | None] = {0: self._ledger}
-        if self._groups is not None:
-            logs |= {slot: self._groups.hosted.get(slot) for slot in self._ledger.state.directory.groups}
+        """List the slots of the indexes that this node has no copy of yet."""
+        hosted = self._groups.hosted
         return sorted(
-            slot for slot, log in logs.items() if log is None or self._part_of(log).required_entry is not None
+            slot
+            for slot in self._ledger.state.directory.groups
+            if slot not in hosted or hosted[slot].part.required_entry is not None
         )
 
-    def group_of(self, bucket_name: str) -> int:
-        """Return the slot of a bucket's group, or 0 if the bucket is in the cluster state."""
-        return 0 if self._log_of(bucket_name) is self._ledger else slot_of(bucket_name)
-
-    def _log_of(self, bucket_name: str) -> Log | None:
-        """Return the Raft group of a bucket according to this node, or None if that group has not been created."""
-        mesh = self._ledger.state.mesh
-        if self._groups is None or mesh is None or mesh.feature_level < GROUPS_LEVEL:
-            return self._ledger
-        if (old := self._part_of(self._ledger)).applied or old.required_entry is not None:
-            with self._opened(self._ledger) as index:
-                if index.bucket(bucket_name) is not None:
-                    return self._ledger
-        return self._groups.hosted.get(slot_of(bucket_name))
-
-    def _part_of(self, log: Log) -> SqlitePart[IndexTables]:
-        part = log.part if isinstance(log, HostedGroup) else log.state.part(PART)
-        assert isinstance(part, SqlitePart), "the part of this name is an index"
-        return part
-
-    def _opened(self, log: Log) -> AbstractContextManager[IndexTables]:
-        part = self._part_of(log)
+    def _opened(self, hosted: HostedGroup) -> AbstractContextManager[IndexTables]:
+        part = _part_of(hosted)
         if part.required_entry is not None:
             why = "it is downloading the file index from another node"
             raise UnavailableError("the file index is not available on this node yet", why=why, hint="try another node")
-        if self._groups is not None and isinstance(log, HostedGroup):
-            self._groups.note_used(log.slot)
+        self._groups.note_used(hosted.slot)
         return part.reading()
 
     # --- bringing them up to date -----------------------------------------------------------------------------
@@ -182,11 +156,12 @@ class Indexes:
         Raises:
             UnavailableError: No leader has answered in time.
         """
-        log, age_s = self._available_log(bucket_name), 0.0
-        if not isinstance(log, HostedGroup):
+        slot = slot_of(bucket_name)
+        hosted, age_s = self._groups.hosted.get(slot), 0.0
+        if hosted is None:  # the group may have just been created
             age_s = await self.refresh_ledger()
-            log = await self._group_of(bucket_name, trio.current_time() + FRESH_S_MAX)
-        return age_s if log is None else await self._refresh(log, allow_stale=allow_stale)
+            hosted = await self._groups.open(slot, deadline=trio.current_time() + FRESH_S_MAX)
+        return age_s if hosted is None else await self._refresh(hosted, allow_stale=allow_stale)
 
     async def refresh_ledger(self) -> float:
         """Refresh the cluster state, which holds the bucket keys."""
@@ -194,19 +169,18 @@ class Indexes:
 
     async def refresh_all(self) -> dict[int, float]:
         """Refresh all buckets, tolerating groups without a quorum. Return the ages of the stale copies, by slot."""
-        ages = {0: await self.refresh_ledger()}
+        groups, ages = self._groups, {0: await self.refresh_ledger()}
 
-        async def refresh(groups: Groups, slot: int) -> None:
+        async def refresh(slot: int) -> None:
             try:
                 if (hosted := await groups.open(slot, deadline=trio.current_time() + FRESH_S_MAX)) is not None:
                     ages[slot] = await self._refresh(hosted, allow_stale=True)
             except UnavailableError:
                 ages[slot] = self._age_of(groups.hosted[slot]) if slot in groups.hosted else inf
 
-        if self._groups is not None:
-            async with trio.open_nursery() as nursery:
-                for slot in self._ledger.state.directory.groups:
-                    nursery.start_soon(refresh, self._groups, slot)
+        async with trio.open_nursery() as nursery:
+            for slot in self._ledger.state.directory.groups:
+                nursery.start_soon(refresh, slot)
         return {slot: age_s for slot, age_s in ages.items() if age_s}
 
     async def refresh_for_anonymous(self, bucket_name: str) -> None:
@@ -217,7 +191,7 @@ class Indexes:
         self._anonymous_refreshes.append(now)
         with trio.move_on_after(FRESH_S), suppress(UnavailableError):
             await self.refresh_ledger()
-            if (hosted := await self._group_of(bucket_name, now + FRESH_S)) is not None:
+            if (hosted := await self._groups.open(slot_of(bucket_name), deadline=now + FRESH_S)) is not None:
                 await self._refresh(hosted, allow_stale=True)
 
     async def catch_up_groups(self, *, deadline: float) -> None:
@@ -225,7 +199,7 @@ class Indexes:
 
         Call it after a read barrier on the cluster state. It raises the same errors.
         """
-        if self._groups is not None and (failures := await self._groups.read_barriers(deadline=deadline)):
+        if failures := await self._groups.read_barriers(deadline=deadline):
             raise failures[min(failures)]
 
     async def _refresh(self, log: Log, *, allow_stale: bool) -> float:
@@ -263,19 +237,6 @@ class Indexes:
         own_s = log.group.age(trio.current_time()) if isinstance(log, HostedGroup) else 0.0
         return max(FRESH_S, own_s, self._ledger.age() if self._ledger.leader is None else 0.0)
 
-    def _available_log(self, bucket_name: str) -> Log | None:
-        """Like `_log_of`, but return the cluster state while its own index is being fetched."""
-        try:
-            return self._log_of(bucket_name)
-        except UnavailableError:
-            return self._ledger
-
-    async def _group_of(self, bucket_name: str, deadline: float) -> HostedGroup | None:
-        """Open the group of a bucket that is not in the cluster state. The group may have just been created."""
-        if self._groups is None or self._available_log(bucket_name) is self._ledger:
-            return None
-        return await self._groups.open(slot_of(bucket_name), deadline=deadline)
-
     # --- changing ---------------------------------------------------------------------------------------------
 
     async def change(self, bucket_name: str, change: Change, *, key_generation: int = 0, deadline: float) -> Committed:
@@ -291,25 +252,15 @@ class Indexes:
                 self.on_change(bucket_name, change)
 
     async def _change(self, bucket_name: str, change: Change, key_generation: int, deadline: float) -> Committed:
-        payload, log = FILES.encode(change), self._available_log(bucket_name)
-        if log is self._ledger:
-            try:
-                return await self._propose(self._ledger, ForPart(PART, payload, key_generation), change, deadline)
-            except FreecloudError as error:
-                if self._groups is None or error.stable_code not in ("bucket.missing", "bucket.elsewhere"):
-                    raise
-                # The bucket was removed there, or groups were enabled since.
-                await self._ledger.read_barrier(deadline=deadline)
-                if self._available_log(bucket_name) is self._ledger:
-                    raise
-        if not isinstance(log, HostedGroup):
+        payload, log = FILES.encode(change), self._groups.hosted.get(slot_of(bucket_name))
+        if log is None:
             log = await self._find_group(bucket_name, creates=isinstance(change, MakeBucket), deadline=deadline)
         # Its leader may not have heard of that yet.
         if 0 < key_generation < key_floor_of(self._ledger.state).generation:
             raise error_of(OLD_KEY)
         return await self._propose(log, ForPart(log.part.name, payload, key_generation), change, deadline)
 
-    async def _propose(self, log: Log, entry: ForPart, change: Change, deadline: float) -> Committed:
+    async def _propose(self, log: HostedGroup, entry: ForPart, change: Change, deadline: float) -> Committed:
         """Commit an entry; one that adds an object or a bucket also has to reach a second node."""
         if self.redundancy is None or not _adds_data(change):
             return await log.propose(entry, deadline=deadline)
@@ -321,7 +272,6 @@ class Indexes:
         return done
 
     async def _find_group(self, bucket_name: str, *, creates: bool, deadline: float) -> HostedGroup:
-        assert self._groups is not None, "without them all lies in the ledger"
         if creates:
             return await self._groups.open_or_create(slot_of(bucket_name), deadline=deadline)
         await self._ledger.read_barrier(deadline=deadline)
@@ -331,12 +281,9 @@ class Indexes:
         return hosted
 
     async def retire_keys(self, bucket_name: str, *, deadline: float) -> float:
-        """Return a key generation such that this node's index has all objects that will ever use older keys.
-
-        The cluster state itself refuses data under an old key, so there a read barrier covers all keys but the newest.
-        """
+        """Return a key generation such that this node's index has all objects that will ever use older keys."""
         await self._ledger.read_barrier(deadline=deadline)
-        hosted = await self._group_of(bucket_name, deadline)
-        if self._groups is None or hosted is None:
+        hosted = await self._groups.open(slot_of(bucket_name), deadline=deadline)
+        if hosted is None:
             return inf
         return await self._groups.retire_keys(hosted, deadline=deadline)

@@ -22,7 +22,7 @@ OUTDATED = "layout.outdated"
 """The error code for a caller with an outdated layout. It runs a read barrier and retries once."""
 
 
-@CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
+@CHUNKS.message("chunk.keep", version=2)
 @dataclass(frozen=True, slots=True)
 class StoreChunk:
     """A request to store a copy of a chunk."""
@@ -56,7 +56,7 @@ class ChunkContent:
     ciphertext: bytes
 
 
-@CHUNKS.message("chunk.ask", version=2, upgrades={1: lambda fields: [fields[0], 0]})
+@CHUNKS.message("chunk.ask", version=2)
 @dataclass(frozen=True, slots=True)
 class AskChunks:
     """Asks a node which of the named chunks it stores, and whether it agrees on which nodes should store them."""

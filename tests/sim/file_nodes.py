@@ -32,7 +32,6 @@ from mesh.rpc.server import Caller, Method
 from storage.chunks.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.chunks.packed_segments import PackedSegments
-from storage.index.indexes import Indexes
 from storage.maintenance.repair import SWEEP_EVERY_S, RepairWorker
 from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.objects import Objects
@@ -44,7 +43,7 @@ from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 from storage.replication.untrusted_store import UntrustedStore
 from tests.e2e.dishonest_node import Liar
-from tests.unit.storage.fake_files import FakeKeys, FakeLedger
+from tests.unit.storage.fake_files import FakeKeys, FakeLedger, fake_indexes
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 
 CHUNK_BYTES = 256
@@ -186,7 +185,7 @@ class _Ledger:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self.state = world.ledger.state
+        self.state, self.part, self.slot = world.ledger.state, world.ledger.part, world.ledger.slot
         self.watch = world.ledger.watch
 
     def has_lease(self) -> bool:
@@ -294,7 +293,7 @@ class Life(_Server):
         )
         self.uploads = Uploads(peers, server, members=lambda: members, boottime=trio.current_time)
         self.files = Files(
-            ledger, Indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
+            ledger, fake_indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
         )
         self.repair_worker = RepairWorker(
             me,

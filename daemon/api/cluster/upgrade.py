@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from consensus.ledger.apply_members import must_upgrade
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member
 from daemon.cluster.level_hold import add_hold
@@ -34,10 +33,8 @@ def upgrade_document(state: LedgerState) -> Upgrade | None:
     members = sorted(state.active_members().values(), key=lambda member: member.name)
     target = max([level, *(member.feature_level for member in members if member.trusted)])
     older = [member for member in members if member.feature_level < target]
-    waiting_for = [member.name for member in older if must_upgrade(member, level)]
-    outdated = [
-        member.name for member in older if not must_upgrade(member, level) and reported_level(state, member) is not None
-    ]
+    waiting_for = [member.name for member in older if member.trusted]
+    outdated = [member.name for member in older if not member.trusted and reported_level(state, member) is not None]
     if target == level and not outdated:
         return None
     return {"feature_level": level, "target_level": target, "waiting_for": waiting_for, "outdated": outdated}

@@ -34,6 +34,7 @@ from storage.index.index_entries import Expiry
 from storage.index.index_expiry import expiry_problem
 from storage.index.index_rules import is_system_bucket
 from storage.index.index_tables import KEYS_MAX
+from storage.index.indexes import slot_of
 from storage.objects.conditions import (
     refuse_conditions,
 )
@@ -58,7 +59,7 @@ async def _refresh(call: Call, name: str | None) -> list[int]:
     files = call.services.files
     if name:
         age_s = await files.refresh(name, allow_stale=True)
-        ages = {files.indexes.group_of(name): age_s} if age_s else {}
+        ages = {slot_of(name): age_s} if age_s else {}
     else:
         ages = await files.indexes.refresh_all()
     call.note_age(max(ages.values(), default=0.0))
@@ -80,7 +81,7 @@ async def list_buckets(call: Call) -> Buckets:
                 "name": bucket.name,
                 "id": short_id(bucket.bucket_id),
                 "created_at": when(bucket.created_ms),
-                "group": files.indexes.group_of(bucket.name),
+                "group": slot_of(bucket.name),
                 "objects": bucket.objects,
                 "old_versions": bucket.old_versions,
                 "versioning": bucket.settings.versioning.value,

@@ -391,15 +391,6 @@ async def test_user_metadata_is_stored_listed_and_changed(tmp_path: Path) -> Non
 
 
 @pytest.mark.autojump
-async def test_user_metadata_is_not_stored_while_an_older_node_would_share_it(tmp_path: Path) -> None:
-    async with api(tmp_path) as client:
-        await client.ask("PUT", "/v1/buckets/photos/b", b"1", X_Amz_Meta_Mode="100644")
-        assert client.files.find("photos", "b").fields == ()
-        assert b"metadata" not in (await client.ask("GET", "/v1/buckets/photos?metadata=true"))[2]
-        assert b"feature.behind" in (await client.ask("PATCH", "/v1/buckets/photos/b", X_Amz_Meta_Mode="0"))[2]
-
-
-@pytest.mark.autojump
 async def test_a_change_of_metadata_adds_no_version_and_takes_no_quota(tmp_path: Path) -> None:
     """A new version for each new modification time would make `--keep` delete the versions with other content."""
     path = "/v1/buckets/photos/b"

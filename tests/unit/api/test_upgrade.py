@@ -70,10 +70,8 @@ def test_an_offline_node_holds_the_level_back_and_untrusted_ones_are_only_listed
     }
 
 
-def test_an_untrusted_node_sets_no_target_and_holds_back_only_the_earliest_levels() -> None:
+def test_an_untrusted_node_sets_no_target() -> None:
     assert upgrade_document(state(21, node(1, "a", 21), node(2, "b", 99, trusted=False))) is None
-    upgrade = upgrade_document(state(5, node(1, "a", 21), node(2, "b", 5, trusted=False)))
-    assert upgrade is not None and upgrade["waiting_for"] == ["b"]
 
 
 def test_the_last_step_waits_for_the_leader() -> None:

@@ -14,7 +14,7 @@ def test_every_claim_and_every_run_of_the_simulator_is_a_part() -> None:
     simulated += ["sim.cut_graphs", "sim.collecting"]
     answers = ["sql.sqllogictest", "sql.generated", "sql.generated_sessions", "sql.regression_statements"]
     answers += ["sql.function_calls", "sql.listed", "sql.clients.suites", "sql.conversations"]
-    assert names == ["tests", *simulated, "sim.upgrading", "fuzz", *answers, *CLAIMS]
+    assert names == ["tests", *simulated, "fuzz", *answers, *CLAIMS]
     assert [part.name for part in parts(smoke=True)] == names
 
 

@@ -88,10 +88,9 @@ def test_a_copied_home_is_a_copy_until_it_is_registered_where_it_lies() -> None:
     assert begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).copied
 
 
-def test_a_counter_of_an_older_version_is_read_and_its_home_belongs_where_it_lies() -> None:
+def test_a_counter_without_a_fingerprint_belongs_where_it_lies() -> None:
     disk, rng = MemoryDisk(), random.Random(1)
-    packed = struct.pack("<8sQ", b"fc-boot1", 4)
-    replace_file(disk, BOOT_FILE, packed + struct.pack("<I", zlib.crc32(packed)))
+    first = begin_boot(disk, STORE, rng.randbytes).boot
     start = begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE)
-    assert (start.boot.counter, start.follows, start.copied) == (5, (), False)
+    assert (start.boot.counter, start.follows, start.copied) == (2, (first,), False)
     assert not begin_boot(disk, STORE, rng.randbytes, fingerprint=HERE).copied

@@ -29,22 +29,16 @@ def secret_of(path: Path, key: bytes) -> object:
 
 
 @pytest.mark.parametrize("cipher", [CIPHER, OLD_CIPHER])
-def test_a_file_opens_with_the_cipher_that_it_was_made_with(tmp_path: Path, cipher: str) -> None:
+def test_a_peers_copy_opens_in_either_cipher_and_is_copied_into_the_current_one(tmp_path: Path, cipher: str) -> None:
     copied = tmp_path / "copied"
     with closing(connect(str(made(tmp_path / "made")), KEY)) as connection:
-        copy_into(connection, str(copied), OTHER_KEY, cipher=cipher)
-    assert secret_of(copied, OTHER_KEY) == SECRET
+        connection.execute("VACUUM INTO ?", (f"file:{copied}?cipher={cipher}&key=x'{OTHER_KEY.hex()}'",))
     assert SECRET.encode() not in copied.read_bytes()
     with pytest.raises(apsw.NotADBError):
-        secret_of(copied, KEY)
-    with closing(apsw.Connection(str(copied))) as older:  # a program that knows no other than this
-        older.pragma("cipher", OLD_CIPHER)
-        older.execute(f"PRAGMA key = \"x'{OTHER_KEY.hex()}'\"")
-        if cipher == OLD_CIPHER:
-            assert older.execute("SELECT value FROM things").get == SECRET
-        else:
-            with pytest.raises(apsw.NotADBError):
-                older.execute("SELECT value FROM things")
+        connect(str(copied), KEY)
+    with closing(connect(str(copied), OTHER_KEY)) as connection:
+        copy_into(connection, str(tmp_path / "installed"), KEY)
+    assert secret_of(tmp_path / "installed", KEY) == SECRET
 
 
 def test_an_altered_page_is_read_as_nothing_else(tmp_path: Path) -> None:

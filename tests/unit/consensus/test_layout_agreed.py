@@ -200,12 +200,6 @@ def test_a_move_to_a_node_without_room_is_given_up_and_goes_elsewhere() -> None:
     assert IDS[4] in holders(mesh)
 
 
-def test_an_older_mesh_hears_nothing_of_it() -> None:
-    mesh = Mesh(1)
-    mesh.state._facts.mesh = MeshRecord(MeshId("m"), 1, 2, NOW)
-    assert not mesh.look()
-
-
 def test_who_is_not_trusted_holds_nothing_of_its_own() -> None:
     mesh = Mesh(1)
     mesh.join(2, trusted=False)

@@ -8,6 +8,7 @@ import pytest
 
 from consensus.ledger.leader_duties import Duties, GossipStatus, GroupFacts, KeyMaker, MemberObservation, Plan
 from consensus.ledger.ledger_entries import (
+    Admit,
     MarkBack,
     MarkOut,
     MarkRelearned,
@@ -123,7 +124,8 @@ def test_a_living_member_is_never_reaped_however_long_the_leader_was_away() -> N
 
 def test_a_key_that_a_removed_member_held_is_replaced() -> None:
     script = Script()
-    script.state._facts.members[member(2).node_id] = member(2)
+    script.invite()
+    script.say(Admit("t", member(2), (KeyShare("gossip", 1, member(2).node_id, b"g"),)))
     script.say(RemoveMember(member(2).node_id, ""))
     (rotation,) = plan(Duties(ME, MAKER), script.state, 0.0).entries
     assert isinstance(rotation, RotateKey)

@@ -217,9 +217,7 @@ async def test_any_node_proposes_reads_and_sees_the_same(tmp_path: Path) -> None
         assert len({member.ledger.state.digest() for member in mesh.members}) == 1
 
 
-async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_direct_reads_work_on_every_node(tmp_path: Path) -> None:
     async def is_confirmed(ledger: Ledger) -> bool:
         outcome = OneShotFuture[bool]()
         ledger.try_read_barrier(outcome.set_result)
@@ -227,8 +225,6 @@ async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_
 
     async with mesh_of(tmp_path, 4, voters=3) as mesh:
         ledgers = [member.ledger for member in mesh.members]
-        assert [(await is_confirmed(each), each._group._direct) for each in ledgers] == [(False, None)] * 4
-        monkeypatch.setattr("consensus.ledger.ledger.DIRECT_LEVEL", 0)
         for number, ledger in enumerate(ledgers):
             while not await is_confirmed(ledger):  # its first round is only a trial
                 await ledger.read_barrier(deadline=soon())
@@ -240,7 +236,6 @@ async def test_direct_reads_begin_at_their_feature_level_and_then_work_on_every_
 async def test_a_leader_need_not_ask_each_time_and_nobody_else_may_go_by_its_own_copy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(read_indexes, "LEASE_LEVEL", 0)
     monkeypatch.setattr(read_indexes, "RENEWED_S", 1.0)  # at once
     async with mesh_of(tmp_path, 3, voters=3) as mesh:
         leader = (await mesh.wait_leader()).ledger

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import msgpack
 import pytest
 
 from consensus.ledger.apply_table import APPLY
@@ -166,9 +165,6 @@ def test_who_is_not_trusted_keeps_nobody_from_what_is_new() -> None:
     """He may say that he knows nothing, for ever."""
     script = Script(founder=replace(member(1), feature_level=7))
     script.state._facts.members[member(2).node_id] = replace(member(2), trusted=False, feature_level=5)
-    assert code(script.say(RaiseFeatureLevel(6))) == "feature.behind", "as all replicas below that level have it"
-    script.state._facts.members[member(2).node_id] = replace(member(2), trusted=False, feature_level=6)
-    assert script.say(RaiseFeatureLevel(6)) == Done("6")
     assert script.say(RaiseFeatureLevel(7)) == Done("7")
 
 
@@ -193,22 +189,14 @@ def test_an_invite_lives_from_the_leaders_time_on_whatever_its_issuers_clock_say
     assert code(script.say(AddInvite(script.new_invite(), -HOUR))) == "usage"
 
 
-def test_an_invite_in_a_log_of_an_older_program_expires_when_it_said() -> None:
-    script = Script()
-    kind, _, (invite, _) = msgpack.unpackb(LEDGER.encode(AddInvite(script.new_invite(expires_ms=NOW + 1), 0)))
-    script.say(LEDGER.decode(msgpack.packb([kind, 1, [invite]]), AddInvite))
-    assert script.state.invites["t"].expires_ms == NOW + 1
-
-
-def test_an_api_token_lives_from_the_leaders_time_on_and_an_older_programs_as_it_said() -> None:
+def test_an_api_token_lives_from_the_leaders_time_on_and_a_restored_one_as_it_said() -> None:
     script = Script()
     told = ApiToken("a", "ci", b"h", ("read",), created_ms=1, expires_ms=2)
     script.say(PutApiToken(told, HOUR))
     assert script.state.tokens["a"] == replace(told, created_ms=NOW, expires_ms=NOW + HOUR)
-    older = replace(told, token_id="b")
-    kind, _, (token, _) = msgpack.unpackb(LEDGER.encode(PutApiToken(older)))
-    script.say(LEDGER.decode(msgpack.packb([kind, 1, [token]]), PutApiToken))
-    assert script.state.tokens["b"] == older
+    restored = replace(told, token_id="b")
+    script.say(PutApiToken(restored))
+    assert script.state.tokens["b"] == restored
 
 
 def test_a_reset_revokes_a_users_tokens_and_those_that_race_with_it_are_refused() -> None:
@@ -258,14 +246,11 @@ def test_removal_voids_the_members_invites_and_takes_its_key_shares() -> None:
     assert script.state.keys["gossip", 1].retire
 
 
-@pytest.mark.parametrize(("level", "retired"), [(2, True), (3, False)])
-def test_keys_that_the_removed_member_did_not_know_stay(level: int, retired: bool) -> None:
-    """From the level on that all replicas have to know for it."""
-    script = Script(founder=replace(member(1), feature_level=level))
-    script.say(RaiseFeatureLevel(level))
-    script.state._facts.members[member(2).node_id] = replace(member(2), trusted=False, feature_level=level)
+def test_keys_that_the_removed_member_did_not_know_stay() -> None:
+    script = Script()
+    script.state._facts.members[member(2).node_id] = replace(member(2), trusted=False)
     script.say(RemoveMember(member(2).node_id, ""))
-    assert script.state.keys["gossip", 1].retire == retired
+    assert not script.state.keys["gossip", 1].retire
 
 
 def test_nothing_is_added_that_was_sealed_under_a_key_which_a_removed_member_knows() -> None:
@@ -315,11 +300,6 @@ def test_of_two_removals_that_count_on_each_other_s_member_one_is_done() -> None
     assert third.node_id in script.state.active_members()
 
 
-def test_a_removal_in_a_log_of_an_older_program_counts_on_nobody() -> None:
-    kind, _, (node_id, reason, _) = msgpack.unpackb(LEDGER.encode(RemoveMember(member(2).node_id, "why")))
-    assert LEDGER.decode(msgpack.packb([kind, 1, [node_id, reason]])) == RemoveMember(member(2).node_id, "why")
-
-
 def test_the_last_trusted_member_cannot_be_removed() -> None:
     script = Script()
     assert code(script.say(RemoveMember(script.founder.node_id, ""))) == "member.last"
@@ -350,11 +330,6 @@ def test_a_node_that_starts_again_and_again_leaves_a_bounded_number_of_sessions(
     most = LEDGER_LIMITS.sessions_per_node
     script = Script()
     open_many(script, most + 10)
-    assert len(script.state.sessions) == most + 11, "a program that does not know of the bound would keep them all"
-
-    level = {"feature_level": 3}
-    script.say(ChangeMember(script.founder.node_id, None, None, None, None, None, None, None, **level))
-    assert script.say(RaiseFeatureLevel(3)) == Done("3")
     newest = script.session
     open_many(script, 1)
     assert len(script.state.sessions) == most

@@ -106,10 +106,9 @@ def test_a_hosted_replica_gets_the_servers_url_and_its_parts() -> None:
     [
         (DIRECT_LEVEL, "database:direct:neon", TEXT),
         (DIRECT_LEVEL, "url:1", TEXT),
-        (DIRECT_LEVEL - 1, "", TEXT),
         (DIRECT_LEVEL, "", TEXT.replace(", direct: true", "")),
     ],
-    ids=["withdrawn", "detached", "older node", "not asked for"],
+    ids=["withdrawn", "detached", "not asked for"],
 )
 def test_any_other_hosted_replica_gets_the_tunnel(level: int, without: str, text: str) -> None:
     variables = variables_on_hosted(mesh(level, without), text)

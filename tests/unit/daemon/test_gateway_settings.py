@@ -32,7 +32,7 @@ URL = "https://gw.example.com"
     ],
 )
 def test_mistakes_are_named(tmp_path: Path, url: str, listeners: Addresses, warning: str) -> None:
-    notices = gateway_notices(load_config({"home": tmp_path, "public_url": url}, {}), LOCAL | listeners, 15)
+    notices = gateway_notices(load_config({"home": tmp_path, "public_url": url}, {}), LOCAL | listeners)
     assert f"{url}/apps/NAME/" in notices[0]
     warnings = [notice for notice in notices if notice.startswith("warning")]
     assert warning in warnings[0] if warning else not warnings

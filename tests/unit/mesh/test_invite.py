@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import base64
 import string
 from dataclasses import replace
 
-import msgpack
 import pytest
 
 from mesh.errors import InviteRefused
@@ -97,20 +95,12 @@ def test_a_token_taken_from_a_file_with_a_byte_order_mark_is_accepted(encoding: 
     assert decode_token(argument) == TOKEN
 
 
-def version_of(text: str) -> int:
-    body = base64.urlsafe_b64decode(text.removeprefix("fc1_") + "==")[2:-6]
-    version: int = msgpack.unpackb(body)[1]
-    return version
-
-
 def with_addresses(*addresses: str) -> InviteToken:
     return replace(TOKEN, pins=tuple(replace(pin, addresses=addresses) for pin in TOKEN.pins))
 
 
-def test_only_a_token_with_a_url_needs_version_2() -> None:
-    assert version_of(encode_token(TOKEN)) == 1
+def test_a_token_keeps_its_urls() -> None:
     for token in (with_addresses("10.0.0.1:6700", "wss://a.example"), replace(TOKEN, gateways=("wss://b.example",))):
-        assert version_of(encode_token(token)) == 2
         assert decode_token(encode_token(token)) == token
 
 

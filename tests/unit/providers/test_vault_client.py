@@ -250,13 +250,6 @@ def test_api_tokens_get_no_key_and_only_admins_get_ciphertext(client, vault):
     assert open_unlocked(client, by_owner=True) is not None
 
 
-def test_a_mesh_with_old_nodes_gets_no_ledger_entry():
-    client = NodeDouble(is_upgraded=False)
-    applied = client.state.applied
-    assert code_of(create_vault, client, PASSPHRASE) == "upgrade-needed"
-    assert client.state.applied == applied
-
-
 @pytest.mark.parametrize("jumps", [0, 1])
 def test_the_key_is_forgotten_after_15_minutes_on_either_clock_even_if_the_loop_was_suspended(jumps):
     async def main():

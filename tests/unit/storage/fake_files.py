@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Container
 from contextlib import asynccontextmanager
+from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -28,7 +29,7 @@ from storage.objects.uploads import Uploads
 
 
 class FakeLedger:
-    """Applies what is proposed; `fails` is raised after that, as if the answer had been lost."""
+    """The ledger and the one group of all buckets. `fails` is raised after an entry is applied, as a lost answer."""
 
     def __init__(self, folder: Path) -> None:
         self.seals = 1  # the generation of the data key; 0: another one is due
@@ -41,7 +42,11 @@ class FakeLedger:
         self.fails: FreecloudError | None = None
         self.stale: FreecloudError | None = None  # no leader says how new this copy has to be
         self.leader: str | None = "somebody"
-        self.state: Any = SimpleNamespace(part=lambda name: self.index, tokens={}, members={})
+        self.part: Any = self.index  # this node's copy, which a test may replace by one that is behind
+        self.slot = 1
+        self.state: Any = SimpleNamespace(
+            mesh=None, directory=SimpleNamespace(groups={}), newest_key=lambda purpose: None, tokens={}, members={}
+        )
 
     async def propose(self, entry: ForPart, *, deadline: float) -> Committed:
         self.applied += 1
@@ -71,6 +76,35 @@ class FakeLedger:
     async def watch(self) -> AsyncIterator[trio.MemoryReceiveChannel[LedgerChanged]]:
         with self.watchers.watch() as changes:
             yield changes
+
+
+class OneGroup(dict[int, Any]):
+    """Gives the same group for every slot, and lists it once."""
+
+    def get(self, slot: int, default: Any = None) -> Any:
+        return self[1]
+
+
+class FakeGroups:
+    def __init__(self, group: Any) -> None:
+        self.hosted = OneGroup({1: group})
+
+    def note_used(self, slot: int) -> None:
+        """Do nothing, because the index is never closed."""
+
+    async def open(self, slot: int, *, deadline: float) -> Any:
+        return self.hosted[1]
+
+    async def read_barriers(self, *, deadline: float) -> dict[int, FreecloudError]:
+        return {}  # the caller's barrier on the ledger has covered this group
+
+    async def retire_keys(self, hosted: Any, *, deadline: float) -> float:
+        return inf  # `FakeLedger.propose` refuses all keys but the newest
+
+
+def fake_indexes(ledger: Any) -> Indexes:
+    groups: Any = FakeGroups(ledger)
+    return Indexes(ledger, groups)
 
 
 class FakeKeys:
@@ -170,7 +204,7 @@ def fake_files(folder: Path, objects: Any = None, *, inline: bool = False) -> tu
     kept: Any = objects or FakeObjects()
     uploads = lone_uploads(lambda: ledger.slept_s)
     kind = Files if inline else ChunkedFiles
-    return kind(told, Indexes(told), keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
+    return kind(told, fake_indexes(told), keys, kept, uploads, boottime=lambda: ledger.slept_s), ledger, keys
 
 
 def lone_uploads(boottime: Callable[[], float] = trio.current_time) -> Uploads:

@@ -44,10 +44,10 @@ async def test_a_bucket_that_may_have_been_made_keeps_its_key(tmp_path: Path) ->
     """Others find it, and store what only this key opens, before this node hears of it."""
     files, ledger, keys = fake_files(tmp_path)
     ledger.fails = OutcomeUnknown("the answer was lost")
-    ledger.state.part = lambda name: open_index(tmp_path / "behind", bytes(32))  # this node's copy is behind
+    ledger.part = open_index(tmp_path / "behind", bytes(32))  # this node's copy is behind
     with pytest.raises(OutcomeUnknown):
         await files.make_bucket("photos", deadline=1)
-    ledger.state.part = lambda name: ledger.index
+    ledger.part = ledger.index
     made = files.bucket("photos")
     assert set(keys.known) == {made.bucket_id}
     ledger.fails = None
@@ -118,9 +118,9 @@ async def test_nobody_is_given_an_old_copy_without_a_word(tmp_path: Path) -> Non
 
     ledger.read_barrier = barrier  # type: ignore[method-assign]
     with pytest.raises(UnavailableError):
-        await files.refresh("photos")
+        await files.refresh("photos", allow_stale=True)
     ledger.leader = None
-    assert await files.refresh("photos")
+    assert await files.refresh("photos", allow_stale=True)
 
 
 async def contents(files: Files, key: str) -> bytes:
@@ -211,13 +211,13 @@ async def test_one_chunk_comes_into_the_bucket_that_has_the_name_now_though_this
     old_files, old_ledger, old_keys = fake_files(tmp_path / "behind")
     await old_files.make_bucket("photos", deadline=1)
     keys.known |= old_keys.known
-    newest, barrier = ledger.state.part, ledger.read_barrier
+    newest, barrier = ledger.part, ledger.read_barrier
 
     async def catch_up(*, deadline: float) -> int:
-        ledger.state.part = newest
+        ledger.part = newest
         return await barrier(deadline=deadline)
 
-    ledger.state.part, ledger.read_barrier = old_ledger.state.part, catch_up  # type: ignore[method-assign]
+    ledger.part, ledger.read_barrier = old_ledger.part, catch_up  # type: ignore[method-assign]
     await files.put("photos", "a", stream(b"one"), replace(PLAIN, size_bytes=3), change_s=1)
     assert await contents(files, "a") == b"one"
 

@@ -12,13 +12,19 @@ import trio
 
 from consensus.fsm.consistency_checks import ConsistencyChecker
 from consensus.fsm.parts import StoredPart
-from consensus.fsm.sqlite_part import SqlitePart
+from consensus.fsm.sqlite_part import RESULT_TABLES, SqlitePart
+from consensus.fsm.sqlite_state import SqliteState
+from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_state import LedgerState
+from mesh.errors import UpgradeNeeded
+from mesh.names import NodeId
 from storage.index.index_entries import FILES, Change, DeleteObject, MakeBucket
 from storage.index.index_rules import PART
-from storage.index.index_tables import IndexTables, open_index
+from storage.index.index_tables import IndexTables, open_index, open_ledger_index
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, propose, soon
+from tests.unit.consensus.test_ledger_state import code
 from tests.unit.storage.test_index_model import put
 
 OBJECTS = 120
@@ -178,3 +184,22 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
             await found.wait()
         assert list(told) == [1]
         assert "differs from that on 2 of 3 nodes" in told[1]
+
+
+def test_the_ledgers_index_refuses_a_new_bucket_and_a_file_that_has_one(tmp_path: Path) -> None:
+    entry, context = FILES.encode(MakeBucket("photos", "1")), Context(1, 1, 0, NodeId("a" * 52))
+    assert code(open_ledger_index(tmp_path / "empty", bytes(32)).run(entry, context)) == "bucket.elsewhere"
+    old = open_index(tmp_path / "old", bytes(32))
+    assert code(old.run(entry, context)) == "done"
+    old.close_file()
+    with pytest.raises(UpgradeNeeded, match="a development build created photos"):
+        open_ledger_index(tmp_path / "old", bytes(32))
+
+
+def test_an_index_with_the_tables_of_a_development_build_is_refused(tmp_path: Path) -> None:
+    old = SqliteState(tmp_path, bytes(32), Tables(1, RESULT_TABLES))
+    with old.batch():
+        old.advance(1, 1)
+    old.close_file()
+    with pytest.raises(UpgradeNeeded, match="written by a development build"):
+        open_ledger_index(tmp_path, bytes(32))

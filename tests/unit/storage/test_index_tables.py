@@ -15,7 +15,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from sortedcontainers import SortedDict
 
 from consensus.fsm.sqlite_state import SqliteState
-from consensus.fsm.state_head import Tables
 from consensus.ledger.ledger_entries import Refused, Result
 from consensus.ledger.ledger_facts import Context
 from storage.index.index_entries import (
@@ -42,7 +41,7 @@ from storage.index.index_entries import (
     Version,
     Versioning,
 )
-from storage.index.index_tables import FIRST_TABLES, INDEX_TABLES, IndexTables
+from storage.index.index_tables import INDEX_TABLES, IndexTables
 from tests.tiers import sized
 from tests.tools.index_model import IndexModel, list_page
 from tests.unit.storage.test_index_model import NOBODY, code_of, put
@@ -332,27 +331,6 @@ def one_for_all(tmp_path_factory: pytest.TempPathFactory) -> Both:
 def test_no_entry_about_files_stops_a_node(one_for_all: Both, payload: bytes) -> None:
     """Of this version; one of a newer program has to."""
     assert isinstance(one_for_all.run(payload), Refused)
-
-
-def test_what_a_program_without_versions_wrote_is_as_it_was(tmp_path: Path) -> None:
-    """Its file is taken over as it is, and its entries do the same to it as on a node that began with this program."""
-    new, old = Both(tmp_path / "new"), SqliteState(tmp_path / "old", bytes(32), Tables(1, FIRST_TABLES))
-    for change in (MakeBucket("photos", "1"), put("a", "1", generation=3)):
-        new.run(FILES.encode(change))
-    buckets = list(new.state.rows("SELECT number, name, record, objects, size_bytes, weight, sealed FROM buckets"))
-    objects = list(new.state.rows("SELECT bucket, key, record FROM objects"))
-    with old.batch():
-        old.run_each("INSERT INTO buckets VALUES (?, ?, ?, ?, ?, ?, ?)", buckets)
-        old.run_each("INSERT INTO objects VALUES (?, ?, ?)", objects)
-        old.advance(new.applied, 1)
-    old.close_file()
-    old = SqliteState(tmp_path / "old", bytes(32), INDEX_TABLES)
-    digests = [state.view().digest() for state in (new.state, old)]
-    assert digests[0] == digests[1]
-    new.state, new.tables = old, IndexTables(old)
-    new.run(FILES.encode(SetVersioning("photos", Versioning.ON)))
-    new.run(FILES.encode(put("a", "2")))
-    new.check()
 
 
 def test_what_a_lost_batch_has_put_is_not_remembered(both: Both) -> None:

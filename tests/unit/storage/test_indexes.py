@@ -17,16 +17,16 @@ from consensus.fsm.consistency_checks import ConsistencyChecker
 from consensus.fsm.parts import StoredPart
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups import liveness, reconciler, service, sleeping
-from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
+from consensus.groups.directory import GroupRecord
 from consensus.groups.service import Groups
 from consensus.ledger.clone_checks import mark_of
-from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
+from consensus.ledger.ledger_entries import RotateKey
 from consensus.ledger.records import KeyGeneration, KeyShare
 from consensus.proposals.outcomes import Quorum
 from consensus.replica.group_effects import GroupConfig
 from mesh.errors import FreecloudError, MissingError, NoQuorumError, UnavailableError
 from mesh.job import Jobs
-from storage.index.index_entries import Change, Content, MakeBucket, RemoveBucket
+from storage.index.index_entries import Change, Content, MakeBucket
 from storage.index.index_rules import part_of
 from storage.index.index_tables import IndexTables, open_index
 from storage.index.indexes import Indexes, slot_of
@@ -75,14 +75,6 @@ class Filer:
             return [version.record.key for _, version in index.all_versions(limit=100)]
 
 
-async def allow_groups(mesh: Mesh) -> None:
-    ledger = mesh.members[0].ledger
-    for member in mesh.members:
-        entry = ChangeMember(member.node.id, None, None, None, None, None, None, None, GROUPS_LEVEL)
-        await ledger.propose(entry, deadline=soon())
-    await ledger.propose(RaiseFeatureLevel(GROUPS_LEVEL), deadline=soon())
-
-
 @asynccontextmanager
 async def filers(folder: Path, count: int, *, voters: int = 3) -> AsyncIterator[tuple[Mesh, list[Filer]]]:
     async with mesh_of(folder, count, voters=min(count, voters), state=with_index) as mesh:
@@ -94,27 +86,11 @@ async def filers(folder: Path, count: int, *, voters: int = 3) -> AsyncIterator[
             nursery.cancel_scope.cancel()
 
 
-async def test_an_old_bucket_stays_in_the_ledger_until_it_is_made_anew(tmp_path: Path) -> None:
-    async with filers(tmp_path, 3) as (mesh, (one, two, three)):
-        await one.change(MakeBucket("photos", "0"))
-        await allow_groups(mesh)
-        assert await two.keys() == []
-        with pytest.raises(FreecloudError, match="already"):
-            await two.change(MakeBucket("photos", "1"))
-        assert (two.indexes.group_of("photos"), dict(two.groups.hosted)) == (0, {})
-        await one.change(RemoveBucket("photos"))
-        await two.change(MakeBucket("photos", "1"))
-        await three.change(put("a", "1"))
-        for filer in (one, two, three):
-            assert (await filer.keys(), filer.indexes.group_of("photos")) == (["a"], SLOT)
-
-
 async def test_a_node_that_was_away_finds_a_bucket_in_a_group_that_is_new_to_it(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 2, voters=1, state=with_index) as mesh, trio.open_nursery() as nursery:
         first, away = Filer(mesh.members[0]), mesh.members[1]
         await nursery.start(first.groups.run)
         await away.stop()
-        await allow_groups(mesh)
         with pytest.raises(MissingError):
             await first.change(put("a", "1"))
         assert not first.groups.hosted, "only a new bucket founds one"
@@ -128,8 +104,7 @@ async def test_a_node_that_was_away_finds_a_bucket_in_a_group_that_is_new_to_it(
 
 
 async def test_a_group_takes_nothing_under_a_retired_key(tmp_path: Path) -> None:
-    async with filers(tmp_path, 1) as (mesh, (one,)):
-        await allow_groups(mesh)
+    async with filers(tmp_path, 1) as (_, (one,)):
         await one.change(MakeBucket("photos", "1"))
         for generation in (1, 2):
             shares = (KeyShare("data", generation, one.member.node.id, b"s"),)
@@ -151,7 +126,6 @@ async def test_a_row_that_was_changed_in_one_copy_of_a_group_is_found(tmp_path: 
         found.set()
 
     async with filers(tmp_path, 3) as (mesh, all_three):
-        await allow_groups(mesh)
         await all_three[0].change(MakeBucket("photos", "1"))
         await all_three[0].change(put("a", "1"))
         for filer in all_three:
@@ -172,8 +146,7 @@ async def test_a_row_that_was_changed_in_one_copy_of_a_group_is_found(tmp_path: 
 
 async def test_an_idle_group_closes_its_file_each_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "CLOSE_AFTER_S", 0.05)
-    async with filers(tmp_path, 1) as (mesh, (one,)):
-        await allow_groups(mesh)
+    async with filers(tmp_path, 1) as (_, (one,)):
         await one.change(MakeBucket("photos", "1"))
         await one.change(put("a", "1"))
         rest, (tell, rested) = one.part.close_file, trio.open_memory_channel[None](10)
@@ -189,8 +162,7 @@ async def test_an_idle_group_closes_its_file_each_time(tmp_path: Path, monkeypat
 async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with filers(tmp_path, 1) as (mesh, (one,)):
-        await allow_groups(mesh)
+    async with filers(tmp_path, 1) as (_, (one,)):
         await one.change(MakeBucket("photos", "1"))
         hosted, me, failure = one.groups.hosted[SLOT], (one.member.node.id,), NoQuorumError("nobody leads")
         monkeypatch.setattr(hosted, "has_lease", lambda: False)
@@ -203,8 +175,7 @@ async def test_a_copy_is_left_old_for_lost_voters_not_for_an_election(
 
 
 async def test_an_index_that_is_being_fetched_holds_up_nothing_in_other_groups(tmp_path: Path) -> None:
-    async with filers(tmp_path, 1) as (mesh, (one,)):
-        await allow_groups(mesh)
+    async with filers(tmp_path, 1) as (_, (one,)):
         for name in ("books", "photos"):
             await one.indexes.change(name, MakeBucket(name, name), deadline=soon())
         one.groups.hosted[SLOT].part = Mock(SqlitePart, applied=0, required_entry=object())
@@ -235,7 +206,6 @@ async def test_an_observer_that_slept_throws_away_no_chunk_and_no_key_of_what_it
 
     async with filers(tmp_path, 4) as (mesh, (writer, *_, observer)):
         monkeypatch.setattr(reconciler, "desired_voters", lambda slot, ledger, voters: voters)
-        await allow_groups(mesh)
         await writer.change(MakeBucket("photos", "1"))
         for generation in (1, 2):
             shares = tuple(KeyShare("data", generation, member.node.id, b"s") for member in mesh.members)

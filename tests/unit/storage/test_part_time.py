@@ -46,7 +46,7 @@ from tests.unit.consensus.test_ledger_state import member
 from tests.unit.storage.fake_files import FakeLedger, fake_files
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
 from tests.unit.storage.test_index_model import put
-from tests.unit.storage.test_indexes import allow_groups, filers
+from tests.unit.storage.test_indexes import filers
 from tests.unit.storage.test_placement import NAME, table
 
 # --- the layout ---------------------------------------------------------------------------------------------------
@@ -110,8 +110,7 @@ def test_a_part_time_node_takes_no_write_and_is_read_last_while_it_is_awake() ->
 
 
 async def test_a_part_time_node_does_not_count_as_a_second_copy_of_the_index(tmp_path: Path) -> None:
-    async with filers(tmp_path, 3, voters=1) as (mesh, (one, two, laptop)):
-        await allow_groups(mesh)
+    async with filers(tmp_path, 3, voters=1) as (_, (one, two, laptop)):
         down = {two.member.node.id}
         for filer in (one, two, laptop):
             node, own = filer.member.node, filer.member.ledger
@@ -136,15 +135,12 @@ async def test_a_part_time_node_does_not_count_as_a_second_copy_of_the_index(tmp
 
 async def test_a_read_does_not_wait_for_a_quorum_that_is_known_to_be_lost(tmp_path: Path) -> None:
     async with filers(tmp_path, 2) as (_, (one, two)):
-        await one.change(MakeBucket("photos", "1"))
         own, other = one.member.ledger, two.member.node.id
         indexes = Indexes(own, one.groups, is_down=lambda each: each == other)
-        assert await indexes.refresh("photos", allow_stale=True) == 0, (
-            "gossip is wrong, because the other voter answers"
-        )
+        assert await indexes.refresh_ledger() == 0, "gossip is wrong, because the other voter answers"
         own.quorum = lambda: SimpleNamespace(reached=(one.member.node.id,))  # a double of a silent link
         own.has_lease, own.read_barrier = bool, AsyncMock()
-        assert await indexes.refresh("photos", allow_stale=True) > 0
+        assert await indexes.refresh_ledger() > 0
         own.read_barrier.assert_not_awaited()
 
 
@@ -268,7 +264,7 @@ async def test_an_index_that_arrives_as_a_file_is_scanned(tmp_path: Path) -> Non
     async with pair_in(tmp_path) as pair:
         (name,) = await pair.put("novel")
         source, behind = pair.ledger.index, open_index(tmp_path / "behind", bytes(32))
-        pair.ledger.index = behind
+        pair.ledger.index = pair.ledger.part = behind
         assert await pair.report() == Mirrored(0, 1000, 0, False)
         behind.restore(source.snapshot(source.applied))
         with closing(source.copier()()) as copy, closing(behind.receive()) as received:

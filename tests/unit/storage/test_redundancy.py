@@ -32,7 +32,7 @@ from tests.unit.consensus.test_ledger_state import member
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.keepers import keepers
 from tests.unit.storage.test_index_model import put
-from tests.unit.storage.test_indexes import SLOT, Filer, allow_groups, filers
+from tests.unit.storage.test_indexes import SLOT, Filer, filers
 from tests.unit.storage.test_placement import NAME, table
 
 CIPHER = ChunkCipher(b"k" * 32)
@@ -41,8 +41,7 @@ CIPHER = ChunkCipher(b"k" * 32)
 @asynccontextmanager
 async def voter_and_observer(folder: Path, down: set[NodeId]) -> AsyncIterator[tuple[Filer, Filer]]:
     """Start two nodes, of which the second is drained, with a bucket. Gossip reports the nodes in `down` as down."""
-    async with filers(folder, 2, voters=1) as (mesh, (one, two)):
-        await allow_groups(mesh)
+    async with filers(folder, 2, voters=1) as (_, (one, two)):
         no_vote = replace(ChangeMember(two.member.node.id, *[None] * 8), draining=True)
         await one.member.ledger.propose(no_vote, deadline=soon())
         for filer in (one, two):

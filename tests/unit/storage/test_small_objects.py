@@ -75,11 +75,10 @@ async def test_who_writes_it_asks_nobody_before_and_conditions_hold_all_the_same
 
 async def test_a_bucket_that_was_just_made_elsewhere_is_found(tmp_path: Path) -> None:
     files, ledger, _ = await made(tmp_path)
-    index, ledger.state.part = ledger.state.part, lambda name: behind
-    behind, barrier = fake_files(tmp_path / "behind")[1].index, ledger.read_barrier
+    ledger.part, barrier = fake_files(tmp_path / "behind")[1].index, ledger.read_barrier
 
     async def catch_up(*, deadline: float) -> int:
-        ledger.state.part = index
+        ledger.part = ledger.index
         return await barrier(deadline=deadline)
 
     ledger.read_barrier = catch_up  # type: ignore[method-assign]

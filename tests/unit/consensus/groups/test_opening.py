@@ -14,7 +14,7 @@ from storage.index.index_entries import MakeBucket
 from storage.index.index_rules import part_of
 from tests.unit.consensus.test_ledger import mesh_of, soon
 from tests.unit.storage.test_index_in_the_ledger import with_index
-from tests.unit.storage.test_indexes import SLOT, Filer, allow_groups
+from tests.unit.storage.test_indexes import SLOT, Filer
 
 
 async def test_a_first_try_that_found_no_room_costs_no_entry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,7 +27,6 @@ async def test_a_first_try_that_found_no_room_costs_no_entry(tmp_path: Path, mon
         before = Filer(member)
         async with trio.open_nursery() as nursery:
             await nursery.start(before.groups.run)
-            await allow_groups(mesh)
             await before.change(MakeBucket("photos", "1"))
             while not (hosted := before.groups.hosted[SLOT]).group.is_asleep:
                 await before.groups.wait_change(soon())

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-import msgpack
-
 from consensus.raft.messages import (
     RAFT,
     Appended,
     EntryKind,
-    Envelope,
     Heartbeat,
     LogEntry,
     VoteReply,
@@ -18,7 +15,7 @@ from consensus.raft.messages import (
     configuration_of,
 )
 from consensus.raft.outputs import MessageFenced
-from tests.unit.consensus.raft.dialogue import EPOCH, GROUP, Dialogue, mark, name, names
+from tests.unit.consensus.raft.dialogue import Dialogue, mark, name, names
 
 
 def test_a_store_that_the_ledger_does_not_know_is_not_counted() -> None:
@@ -112,10 +109,3 @@ def test_a_start_is_heard_whose_thread_begins_behind_what_a_ledger_that_lags_nam
     talk.raft.set_known_marks({name(2): mark(2, boot=2)})
     talk.hear(2, VoteRequest(9, 9, transfer=True), term=8, sender=replace(mark(2, boot=7), follows=((6, bytes([1])),)))
     assert talk.status.term == 8
-
-
-def test_an_envelope_of_the_first_version_is_read_as_one_without_a_thread() -> None:
-    envelope = Envelope(GROUP, EPOCH, 3, mark(2), Heartbeat(0, 1))
-    kind, _, (*others, sender, body) = msgpack.unpackb(RAFT.encode(envelope))
-    older = msgpack.packb([kind, 1, [*others, sender[:-1], body]])
-    assert RAFT.decode(older, Envelope) == envelope

@@ -283,7 +283,7 @@ class Members:
         self.set_state(now, member, state_of(statement))
         if isinstance(statement, Claim):
             member.failures = 0
-            # Older versions send a wall-clock end time instead of a duration. Treat that as zero.
+            # No node announces an absence above the limit, so such a value is ignored.
             member.away_until = now + (claim.body.away_ms / 1000 if claim.body.away_ms <= AWAY_MS_MAX else 0)
         return Applied.NEWER
 

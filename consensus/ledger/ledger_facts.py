@@ -130,7 +130,7 @@ class PartSnapshot:
 class SnapshotWithParts:
     """A Raft snapshot of the cluster state's core tables and its sub-state-machines, such as the storage layout.
 
-    While all sub-state-machines are empty, the plain `Snapshot` is written instead, which older versions can read.
+    While all sub-state-machines are empty, the plain `Snapshot` is written instead.
     """
 
     ledger: Snapshot

@@ -25,9 +25,6 @@ UNTIL_OUT, UNTIL_OUT_LEVEL = UNTIL_RESTARTED - 1, 30
 PART_TIME_LEVEL = 26
 """The feature level from which a trusted member may be part-time."""
 
-REPLACEMENT_LEVEL = 30
-"""The feature level from which a new member can take the name of a removed one."""
-
 
 class MemberStatus(Enum):
     ACTIVE = "active"

@@ -213,8 +213,7 @@ class Appended:
     """A successful AppendEntries reply: the follower's log durably matches the leader's up to `match`.
 
     `match` is negated while the follower still has to download a state machine's data file. Its log alone is not a
-    complete copy, so it must not count towards a commit. Leaders on older versions ignore a negative value as a stale
-    reply.
+    complete copy, so it must not count towards a commit.
     """
 
     match: int

@@ -2,5 +2,3 @@
 
 PREFIX = "account:"
 """With a user's name, the internal secret that holds the account."""
-
-LEVEL = 30

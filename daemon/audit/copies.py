@@ -24,7 +24,6 @@ from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
-LEVEL = 30
 CALL_S = 20.0
 PAUSE_S = 1.0
 """The time between two looks at the members, because a busy mesh signals a change with every Raft entry."""

@@ -58,7 +58,7 @@ class MakeBucket:
 @FILES.message("files.make-system-bucket")
 @dataclass(frozen=True, slots=True)
 class MakeSystemBucket(MakeBucket):
-    """Create a bucket for the mesh's own data. `MakeBucket` rejects such a name, as it does on older nodes."""
+    """Create a bucket for the mesh's own data. `MakeBucket` rejects such a name."""
 
 
 @FILES.message("files.remove-bucket")

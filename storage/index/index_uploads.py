@@ -1,7 +1,6 @@
 """Multipart uploads in a bucket's index: their entries, their tables and the rules for them. Imported on first use.
 
-The entry that starts the first upload creates the tables, so all replicas get them at the same place in the log. Until
-then the file is one that older versions can open, fetch and compare with theirs.
+The entry that starts the first upload creates the tables, so all replicas get them at the same place in the log.
 
 A part counts towards its bucket like an object: for the quota, the size of the index and the keys that must be kept.
 """

@@ -14,8 +14,6 @@ from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 from scheduler.ingress.request_log import RECENT_MAX, RequestLog, RequestRecord
 
-INSPECTION_LEVEL = 30
-
 INSPECTION = Codec(Limits(text_bytes_max=1024, bytes_max=1024, items_max=RECENT_MAX))
 
 

@@ -14,10 +14,7 @@ Values = Mapping[Key, float]
 BUCKETS = (*(f"{bound:g}" for bound in LATENCY_BOUNDS_S), "inf")
 
 FINE_BUCKETS = (BUCKETS[0], *(f"{bound:.2e}" for bound in FINE_BOUNDS_S[1:]), "inf")
-"""The exponent tells a fine bucket from a coarse one with the same upper bound. The first and last are not divided.
-
-An older node reads both names as numbers, and so still finds the coarse bucket that a percentile lies in.
-"""
+"""The exponent tells a fine bucket from a coarse one with the same upper bound. The first and last are not divided."""
 
 SECONDS = "seconds"
 """The monotonic clock. Its increase is the length of an interval."""

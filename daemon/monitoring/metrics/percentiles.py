@@ -1,6 +1,6 @@
 """Estimates latency percentiles from histograms that may mix fine and coarse buckets.
 
-Coarse buckets come from older nodes and history files, and from replicas beyond `FINE_TARGETS_MAX`.
+Coarse buckets come from history files of earlier releases, and from replicas beyond `FINE_TARGETS_MAX`.
 """
 
 from __future__ import annotations

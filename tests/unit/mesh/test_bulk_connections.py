@@ -178,17 +178,17 @@ async def test_a_stranger_gets_no_line_and_is_counted(tmp_path: Path) -> None:
         await until(lambda: member.peers.statistics().unknown_peers_refused == 1)
 
 
-async def test_a_peer_of_an_older_version_is_asked_over_the_link(
+async def test_a_peer_that_takes_no_bulk_connection_is_asked_over_the_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = TlsContexts._new_server
 
-    def older(self: TlsContexts) -> object:
+    def without_bulk(self: TlsContexts) -> object:
         context = made(self)
         context.set_alpn_protocols([ALPN_MESH])
         return context
 
-    monkeypatch.setattr(TlsContexts, "_new_server", older)
+    monkeypatch.setattr(TlsContexts, "_new_server", without_bulk)
     async with linked(tmp_path) as (first, second):
         await ask(first, second)
         await ask(first, second)

@@ -217,7 +217,7 @@ def digest_of(state: SqliteState) -> tuple[int, bytes]:
     return found.tables, found.digest
 
 
-def test_the_file_suits_older_nodes_until_the_first_upload(tmp_path: Path) -> None:
+def test_the_first_upload_creates_its_tables(tmp_path: Path) -> None:
     index = Index(tmp_path)
     index.run(put("a", "1"))
     assert index.put_part("unknown", 1) == "upload.missing"

@@ -18,7 +18,6 @@ Folders:
     emit/        Translation to SQLite
     defining/    DDL statements
     spelling/    Printing bound statements as SQL
-    retrace/     Emulation of PostgreSQL's error order
     system/      System catalogs and information_schema
     execution/   Statement execution and transactions
     copying/     COPY

@@ -12,7 +12,6 @@ from query.bound.bound import Among, Apply, Bound, BoundQuery, ColumnOf, Constan
 from query.bound.bound_parts import all_parts, within
 from query.bound.volatile import is_volatile
 from query.resolution.tables import table
-from query.resolution.types import type_of
 from query.types import BOOL
 from query.values.keys import key_of
 
@@ -42,12 +41,6 @@ def comparison_of(term: Bound) -> tuple[str, Bound, Bound] | None:
         case Logic("not", (operand,)) if found := comparison_of(operand):
             return OPPOSITE[found[0]], found[1], found[2]
     return None
-
-
-def equality_of(type_: int) -> str:
-    """The function of `=` between two values of it; "": it has none of its own."""
-    name = "anyarray" if type_of(type_).element else type_of(type_).name
-    return next((line[4] for line in table("operators").lines("=") if line[1] == line[2] == name), "")
 
 
 def has_column(value: Bound) -> bool:

@@ -15,14 +15,14 @@ LIBRARY = Library()
 WORD = 2**32 - 1
 
 
-def rotated(word: int, bits: int) -> int:
+def _rotated(word: int, bits: int) -> int:
     """Rotate the low 32 bits to the left."""
     return (word << bits | (word & WORD) >> 32 - bits) & WORD
 
 
 def _mixed(a: int, b: int, c: int) -> tuple[int, int, int]:
     for bits in (4, 6, 8, 16, 19, 4):
-        a, b, c = b, c + b & WORD, (a - c ^ rotated(c, bits)) & WORD
+        a, b, c = b, c + b & WORD, (a - c ^ _rotated(c, bits)) & WORD
     return a, b, c
 
 
@@ -37,7 +37,7 @@ def hash_bytes(data: bytes, seed: int = 0) -> int:
     x, y, z = struct.unpack("<3I", data[whole:].ljust(12, b"\0"))
     a, b, c = a + x, b + y, c + (z << 8)
     for bits in (14, 11, 25, 16, 4, 14, 24):
-        a, b, c = b, (c ^ b) - rotated(b, bits) & WORD, a
+        a, b, c = b, (c ^ b) - _rotated(b, bits) & WORD, a
     return int(a << 32 | b)
 
 

@@ -15,7 +15,6 @@ from math import ceil
 from random import Random
 
 from query import types
-from query.retrace.emulation import OF_A_VALUE
 from tests.conformance import query_batches
 from tests.conformance.generated_expressions import LITERALS, NAMES, Expressions, Forms
 from tests.conformance.mirrored import Answer, Asked, Mirror
@@ -50,9 +49,16 @@ QUERIES_A_SEED = 5000
 
 REFUSED_SHARE_MAX = 0.05
 
+OF_A_VALUE = ("21", "22", "42601", "54000", "0A000")
+"""The prefixes of the SQLSTATEs that an expression can raise for some rows only."""
+
 SKIPPED = "no error, where PostgreSQL fails for a row that WHERE may skip"
 SKIPPED_SHARE_MAX = 0.0002
 """SQLite's plan may never read that row. A larger share suggests that a function lacks one of its errors."""
+
+OTHER_ORDER = "an error of a value that PostgreSQL evaluates later or never"
+OTHER_ORDER_SHARE_MAX = 0.003
+"""The plan decides which failing expression comes first. About one generated query in 1,000 differs in that way."""
 
 ONE_FOR_ALL = re.compile(r"\b(distinct|group by|union|intersect|except)\b")
 """In queries where one of several equal values stands for the others."""
@@ -336,6 +342,9 @@ def _ordered(text: str, answer: Answer) -> Sequence[int] | None:
 def _difference(mirror: Mirror, text: str, ours: Answer, right: Answer) -> str:
     if not ours.sqlstate and right.sqlstate.startswith(OF_A_VALUE) and " where " in text:
         return SKIPPED
+    depends_on_plan = right.sqlstate.startswith(OF_A_VALUE) if right.sqlstate else " where " in text
+    if depends_on_plan and ours.sqlstate.startswith(("21", "22")) and ours.sqlstate != right.sqlstate:
+        return OTHER_ORDER
     ordered = _ordered(text, right)
     if ONE_FOR_ALL.search(text) or ONE_IS_CHOSEN.search(text) or ours.difference(right) == "":
         ours, right = ours.in_one_form(), right.in_one_form()
@@ -358,9 +367,9 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
 
 
 def is_wrong(cause: str) -> bool:
-    """Return whether an answer differs, other than by a named refusal or by `SKIPPED`."""
+    """Return whether an answer differs, other than by a named refusal, `SKIPPED` or `OTHER_ORDER`."""
     is_excused = cause.startswith("0A000") and not cause.startswith("0A000 this statement")
-    return cause not in ("", SKIPPED) and not is_excused
+    return cause not in ("", SKIPPED, OTHER_ORDER) and not is_excused
 
 
 def _with_seed(seed: int, count: int, mirror: Mirror) -> Iterator[Asked]:
@@ -385,9 +394,13 @@ def main() -> int:
     causes = found["generated"].causes
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000") and not is_wrong(cause))
     wrong = sum(count for cause, count in causes.items() if is_wrong(cause))
-    skipped = causes.get(SKIPPED, 0)
-    print(f"{found['generated'].right} equal, {refused} refused by name, {skipped} without an error, {wrong} WRONG")
-    return int(wrong > 0 or refused > REFUSED_SHARE_MAX * told.count or skipped > ceil(SKIPPED_SHARE_MAX * told.count))
+    skipped, other_order = causes.get(SKIPPED, 0), causes.get(OTHER_ORDER, 0)
+    print(
+        f"{found['generated'].right} equal, {refused} refused by name, {skipped} without an error, "
+        f"{other_order} with another error, {wrong} WRONG"
+    )
+    limits = (refused, REFUSED_SHARE_MAX), (skipped, SKIPPED_SHARE_MAX), (other_order, OTHER_ORDER_SHARE_MAX)
+    return int(wrong > 0 or any(count > ceil(share * told.count) for count, share in limits))
 
 
 if __name__ == "__main__":

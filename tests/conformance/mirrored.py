@@ -28,7 +28,6 @@ from query.context.settings import DEFAULT_SETTINGS, Settings, StatementContext
 from query.emit.queries import Emitter, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection
-from query.execution.reading.error_order import ErrorOrderEmulation
 from query.execution.reading.sqlite_errors import translated
 from query.parse import tree
 from query.parse.statement import parse
@@ -272,7 +271,7 @@ class Mirror:
 
         rows = tuple(
             tuple(text(value, place) for place, value in enumerate(row[: len(codecs)]))
-            for row in ErrorOrderEmulation(bound, statement, lambda _: context).rows(self._connection, catalog, ())
+            for row in self._connection.run(statement, ())
         )
         outputs = bound.outputs
         return Answer("", "", tuple(one.type for one in outputs), tuple(one.name for one in outputs), rows)

@@ -63,6 +63,7 @@ def test_generated_queries_are_answered_as_postgresql_does_or_refused_by_name(mi
     refused = sum(count for cause, count in causes.items() if cause.startswith("0A000"))
     assert not [cause for cause in causes if generated.is_wrong(cause)]
     assert causes[generated.SKIPPED] <= generated.SKIPPED_SHARE_MAX * GENERATED
+    assert causes[generated.OTHER_ORDER] <= generated.OTHER_ORDER_SHARE_MAX * GENERATED
     assert refused <= generated.REFUSED_SHARE_MAX * GENERATED
 
 

@@ -34,7 +34,6 @@ from query.errors import OTHER_RESULT, SqlError, other_types
 from query.execution.connection import Connection, Row
 from query.execution.fast_path.short_reads import LIGHT, ShortRead
 from query.execution.fast_path.small_changes import SmallChange
-from query.execution.reading.error_order import ErrorOrderEmulation
 from query.execution.runner import Runner
 from query.execution.writing.cascades import planned_change
 from query.execution.writing.executor import Part
@@ -96,17 +95,16 @@ class Plan:
     failure: SqlError | None = None  # raised on every execution, even without rows
     notices: tuple[Notice, ...] = ()  # sent to the client that prepares the statement
     groups: frozenset[int] = frozenset()  # the Raft groups that store its tables
-    retracing: ErrorOrderEmulation | None = None  # error-order emulation, for a query that can fail
     shards: ShardPlan | None = None  # if it names a sharded table
     calls_routines: bool = False  # user-defined functions
     deferred: tuple[Plan, tuple[int, ...]] | None = None  # see `query.execution.planning.deferred_calls`
 
-    def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
-        """Stream the rows of a query that has no data-modifying WITH. `catalog` must be the one it was planned for."""
+    def rows(self, connection: Connection, inputs: Sequence[Value]) -> Iterator[Row]:
+        """Stream the rows of a query that has no data-modifying WITH."""
         assert self.read is not None, "it is a query"
         if self.shards is not None and (pushed := self.shards.rows(connection, inputs)) is not None:
             return pushed
-        return self.retracing.rows(connection, catalog, inputs) if self.retracing else connection.run(self.read, inputs)
+        return connection.run(self.read, inputs)
 
     @property
     def parts(self) -> list[Part]:
@@ -307,7 +305,7 @@ def make_plan(
             return plan
         from query.execution.planning.deferred_calls import with_deferred_calls
 
-        plan = replace(plan, calls_routines=True, retracing=None)
+        plan = replace(plan, calls_routines=True)
         if isinstance(bound, BoundQuery) and not plan.steps and (found := with_deferred_calls(bound)) is not None:
             return replace(plan, deferred=(replace(plan, read=_written_query(found[0], catalog)), found[1]))
         return plan
@@ -344,13 +342,7 @@ def _make_plan(
     if isinstance(written, EmittedQuery):
         outputs = result_columns(bound.outputs)
         plan = Plan(statement, known, outputs, written, None, privileges, steps, context.failure, groups=groups)
-        may_fail = plan.only_reads and not plan.is_simple_read and len(written.text) <= PLAN_TEXT_MAX
-        assert isinstance(bound, BoundQuery), "nothing else is read"
-        if shards is not None:
-            return replace(plan, shards=shards), bound
-        if may_fail and not written.system:
-            return replace(plan, retracing=ErrorOrderEmulation(bound, written, place.context)), bound
-        return plan, bound
+        return replace(plan, shards=shards), bound
     returned = result_columns(bound.outputs) if bound.outputs else None
     return Plan(statement, known, returned, None, written, privileges, steps, groups=groups, shards=shards), bound
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 def open_reading(state: SessionState, plan: Plan, catalog: Catalog, parameters: Sequence[Value]) -> StreamingResult:
     """Make this query the session's current one. Its rows are found as the client fetches them."""
-    rows = partial(plan.rows, state.connection, catalog, tuple(parameters))
+    rows = partial(plan.rows, state.connection, tuple(parameters))
     if is_involved(plan, catalog):
         rows = partial(registered_rows, state.tools, rows)
     state.reading = StreamingResult(state.tools.runner, rows, plan.columns or ())

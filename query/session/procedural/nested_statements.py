@@ -108,7 +108,7 @@ async def _limited(planning: Planning, limit: int) -> tuple[Plan, Sequence[Value
     if read is None or plan.steps or " FROM " not in read.text or not calls_volatile(read.text):
         return plan, inputs
     first = replace(read, text=f"WITH wanted AS ({read.text}) SELECT * FROM wanted LIMIT {limit}")
-    return replace(plan, read=first, retracing=None, shards=None), inputs
+    return replace(plan, read=first, shards=None), inputs
 
 
 async def execute_calling(

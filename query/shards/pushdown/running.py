@@ -99,7 +99,7 @@ def arguments_of(plan: Pushdown, connection: Connection, inputs: Sequence[Value]
             raise NotPushable("LIMIT is null, or LIMIT or OFFSET is negative")
         if limit + offset > TOP_ROWS_MAX:
             raise NotPushable(f"LIMIT and OFFSET together are above {TOP_ROWS_MAX}")
-        count = limit and max(limit + offset, plan.split.rows_min)
+        count = limit and limit + offset
     sent = (*(inputs[place] if place + 1 in plan.sent else None for place in range(plan.parameters)), count)
     packed = msgpack.packb(sent)
     if len(packed) + len(plan.encoded) > REQUEST_BYTES_MAX:

@@ -30,9 +30,7 @@ from query.bound.bound_parts import common_uses, rewritten, within
 from query.bound.plain_queries import plain_targets
 from query.bound.volatile import VOLATILE
 from query.catalog.catalog import Catalog
-from query.emit.fallibility import may_fail
 from query.functions.all import needs_session
-from query.retrace.emulation import ROWS_MAX
 from query.shards.pushdown.enum_labels import needs_labels
 from query.shards.pushdown.partial_aggregates import PARTIAL_ROWS, NotPushable, PartialColumns
 
@@ -54,7 +52,6 @@ class Split:
     fragment: BoundQuery
     merge: BoundQuery
     order_by: int = 0  # the fragment's column by which its rows must be sorted for the merge step; 0: none
-    rows_min: int = 0  # a top-k fragment returns this many rows even if the LIMIT is lower
     checks: tuple[BoundQuery, ...] = ()  # on the fragment's rows; if one has a row, the merge step may be inexact
 
 
@@ -172,8 +169,7 @@ def _top_k(query: BoundQuery, body: BoundSelect, direction: int, parameters: int
     if not direction:
         rows = BoundSelect(reading(PARTIAL_ROWS, body.targets), candidates)
         merge = replace(query, body=rows, order=reading(PARTIAL_ROWS, query.order))
-        # A small table is returned whole, so that the select list fails for the same rows as on a whole table.
-        return Split(TOP_K, query, fragment, merge, 1, ROWS_MAX if any(map(may_fail, body.targets)) else 0)
+        return Split(TOP_K, query, fragment, merge, 1)
     chosen = replace(
         _query(BoundSelect(reading(PARTIAL_ROWS, stored), candidates)),
         order=reading(PARTIAL_ROWS, order),

@@ -1,4 +1,4 @@
-"""What is retraced for a client: with parameters, own rows, cursors, and others who change the tables meanwhile."""
+"""Queries with an expression that fails for some rows only: with parameters, cursors, and tables of any size."""
 
 from __future__ import annotations
 
@@ -11,9 +11,6 @@ import psycopg
 import pytest
 import trio
 
-from query.execution.uncommitted.overlay import IN_VAIN_MAX
-from query.retrace import values
-from query.retrace.emulation import ROWS_MAX
 from tests.conformance.mirrored import Answer, answer_of
 from tests.conformance.served_sessions import serving_sessions
 from tests.postgres import Postgres
@@ -44,13 +41,16 @@ select id from a where 1 / z >= 0 and (id = 1 or u = 2 and z > 0)
 select min(id) from a where v::int > 0 and id > 0
 select v::int, 1 / $1 from a where z = 0; 0
 select array[v]::varchar[]::int[], 1 / (z + $1) from a; 1
-select 1 / z from a where $1 <> ''; {"long" * values.VALUE_BYTES_MAX}
+select 1 / z from a where $1 <> ''; {"long" * 4096}
 """.strip().splitlines()
+
+KNOWN_DIFFERENCES = (RULED_OUT, "select v::int, 1 / $1 from a where z = 0; 0")
+"""The cast fails here. PostgreSQL never reaches that row in the first, and divides by zero as it plans the second."""
 
 
 @asynccontextmanager
 async def served() -> AsyncIterator[str]:
-    with tempfile.TemporaryDirectory(prefix="retrace-") as folder:
+    with tempfile.TemporaryDirectory(prefix="failing-rows-") as folder:
         async with serving_sessions(Path(folder)) as conninfo:
             await answers(conninfo, *TABLES)
             yield conninfo
@@ -77,15 +77,8 @@ async def test_a_query_ends_as_in_postgresql_which_plans_with_its_parameters(pos
         lines = *QUERIES, *own
         right = await answers(postgres.conninfo(), "set search_path = pg_temp", *TABLES, *lines)
         both = zip(lines, await answers(ours, *lines), right[-len(lines) :], strict=True)
-        assert not [(line[:120], how) for line, one, other in both if (how := one.difference(other))]
-
-
-async def test_the_view_of_an_earlier_transaction_is_not_dropped_amid_it() -> None:
-    async with served() as ours:
-        for before in range(4):
-            written = "begin", "update a set z = z", "select sum(z) from a", "rollback"
-            plain = ["select sum(z) from a"] * (IN_VAIN_MAX - before)
-            assert (await answers(ours, *written, *plain, RULED_OUT))[-1].sqlstate == ""
+        different = [(line[:120], one.sqlstate) for line, one, other in both if one.difference(other)]
+        assert different == [(line, "22P02") for line in KNOWN_DIFFERENCES]
 
 
 @pytest.mark.parametrize("change", ["update a set v = 'x'", "drop table a"])
@@ -104,28 +97,10 @@ async def test_what_others_commit_is_seen_afterwards() -> None:
             assert found[-1].rows == ((str(number),),)
 
 
-@pytest.mark.parametrize(
-    "change",
-    [
-        f"insert into b select n, 1 from generate_series(4, {ROWS_MAX + 1}) n",
-        f"update a set v = repeat('x', {values.VALUE_BYTES_MAX + 1}) where id = 5",
-    ],
-)
-async def test_with_many_rows_or_long_values_the_outcome_is_sqlites(change: str) -> None:
-    async with served() as ours:
-        assert [each.sqlstate for each in await answers(ours, RULED_OUT, change, RULED_OUT)] == ["", "", "22P02"]
-
-
-async def test_and_after_too_many_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with served() as ours:
-        monkeypatch.setattr(values, "STEPS_MAX", 5)
-        assert [each.sqlstate for each in await answers(ours, PASSED_OVER, RULED_OUT)] == ["", "22P02"]
-
-
 async def test_a_query_that_succeeds_does_so_at_any_table_size() -> None:
     queries = PASSED_OVER, f"{PASSED_OVER} and b.id > $1; 0", "select id from a where v::int > 0 and id < 4"
     async with served() as ours:
-        for size in (6, ROWS_MAX, ROWS_MAX + 1):
+        for size in (6, 50, 51):
             grow = f"insert into a select n, n, -n, n from generate_series(1, {size}) n on conflict do nothing"
             grown, *found = await answers(ours, grow, *queries)
             assert not grown.error

@@ -30,7 +30,6 @@ from mesh.errors import (
     FreecloudError,
     MissingError,
     RefusedError,
-    UpgradeNeeded,
     UsageError,
 )
 from query.attached.address import Address
@@ -38,7 +37,7 @@ from query.attached.instances import BACKEND, HOLDER, MANAGED, Instance, change_
 from query.channel.messages import INSTANCE_PREFIX
 from query.shards.messages import Erase, Erased
 from query.store.catalog import OWNER
-from query.store.entries import SHARDS_LEVEL, SQL, Reserve
+from query.store.entries import SQL, Reserve
 from query.store.proposing import propose
 from scheduler.manifest.manifest import ENGINE, ENGINE_NAME
 from scheduler.service import Scheduler
@@ -73,7 +72,7 @@ async def attach(
 ) -> InstanceAttached:
     """Attach a holder of this size, or a database if there is none. With `replaces`, update an existing instance."""
     role = BACKEND if size is None else HOLDER
-    _check_request(core, name, size)
+    _check_request(name, size)
     await core.ledger.read_barrier(deadline=change_deadline(core))
     before = await _check_name(instances, name, role, replaces)
     has_others = sum(member.trusted for member in core.ledger.state.active_members().values()) > 1
@@ -137,20 +136,13 @@ async def store_instance(
     return instance
 
 
-def _check_request(core: NodeCore, name: str, size: int | None) -> None:
+def _check_request(name: str, size: int | None) -> None:
     if not re.fullmatch(ENGINE_NAME, name):
         # The name is not quoted, because a URL may have been given in its place.
         why = "a name has 1 to 40 lowercase letters, digits, hyphens or underscores, and starts with a letter"
         raise UsageError("invalid instance name", why=why)
     if size is not None and size < SIZE_MIN:
         raise UsageError(f"a size of {size} bytes is too small", why="the minimum is 1MB", hint="give a unit: 400MB")
-    mesh = core.ledger.state.mesh
-    if mesh is not None and mesh.feature_level < SHARDS_LEVEL:
-        raise UpgradeNeeded(
-            "attaching an instance needs a newer version on every trusted node",
-            why=f"the mesh is at feature level {mesh.feature_level}, and this needs {SHARDS_LEVEL}",
-            hint="upgrade the older nodes; `freecloud nodes list` shows each node's version",
-        )
 
 
 async def _check_name(instances: Instances, name: str, role: str, replaces: bool) -> tuple[int, Instance | None]:
@@ -185,7 +177,7 @@ async def _change(core: NodeCore, instance: Instance, before: int, new: Instance
     """Commit a change of the record, and return its log index."""
     entry = change_entry(instance.oid, before, new)
     try:
-        return (await propose(core.ledger, entry, deadline=change_deadline(core), level=SHARDS_LEVEL)).index
+        return (await propose(core.ledger, entry, deadline=change_deadline(core))).index
     except FreecloudError as error:
         if error.stable_code == "sql.42P04":
             raise _taken(instance.name) from error

@@ -25,7 +25,6 @@ import trio
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
-from consensus.proposals.read_indexes import LEASE_LEVEL
 from daemon.base.child_env import child_env
 from daemon.config.limits import NodeLimits
 from daemon.local.headroom import spared_bytes, sql_memory_bytes
@@ -266,10 +265,7 @@ class Database:
         lease = Lease(page)
 
         def tell(until: float) -> None:
-            mesh = state.mesh
-            counts = (
-                mesh is not None and mesh.feature_level >= LEASE_LEVEL and state.is_in_sync and self._path() == path
-            )
+            counts = state.is_in_sync and self._path() == path
             self._commits.flush_until(until)
             lease.give(until if counts else -inf, trio.current_time)
 

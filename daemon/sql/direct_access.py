@@ -14,12 +14,11 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.base.resolving import resolve
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.sql.direct_variables import is_local_host
 from daemon.sql.instances import Instances
 from mesh.errors import FreecloudError, MissingError, RefusedError
 from query.attached.instances import BACKEND, HOLDER, Instance
-from scheduler.manifest.manifest import DIRECT, DIRECT_LEVEL, Manifest, decode_manifest
+from scheduler.manifest.manifest import DIRECT, Manifest, decode_manifest
 from scheduler.service import Scheduler
 from scheduler.shared_databases import MANAGED_NOT_DIRECT, NOT_DIRECT, check_direct
 
@@ -28,13 +27,12 @@ def is_allowed(state: LedgerState, name: str) -> bool:
     return DIRECT + name in state.secrets
 
 
-def check_allowable(state: LedgerState, name: str, role: str) -> None:
-    """Refuse direct access to anything but an attached database, and in a mesh with older nodes."""
+def check_allowable(name: str, role: str) -> None:
+    """Refuse direct access to anything but an attached database."""
     if role != BACKEND:
         why = "it holds shards, which only trusted nodes may read" if role == HOLDER else MANAGED_NOT_DIRECT
         hint = "attach another server with `freecloud db attach NAME --database --allow-direct`"
         raise RefusedError(f"{name} cannot be used directly", why=why, hint=hint, code=NOT_DIRECT)
-    require_level(state, DIRECT_LEVEL, "direct access needs a newer version on every trusted node")
 
 
 async def check_deploy(core: NodeCore, instances: Instances, manifest: Manifest) -> None:
@@ -45,13 +43,13 @@ async def check_deploy(core: NodeCore, instances: Instances, manifest: Manifest)
         why = "no database of that name is attached"
         hint = f"run `freecloud db attach {name} --database --allow-direct`"
         raise MissingError(f"{manifest.name} cannot use the engine {name}", why=why, hint=hint)
-    check_allowable(core.ledger.state, name, found[1].role)
+    check_allowable(name, found[1].role)
     check_direct(core.ledger.state, manifest)
 
 
 async def allow(core: NodeCore, instances: Instances, instance: Instance) -> None:
     """Store the permission."""
-    check_allowable(core.ledger.state, instance.name, instance.role)
+    check_allowable(instance.name, instance.role)
     record, deadline = instances.sealed.seal(DIRECT + instance.name, instance.secret.encode()), change_deadline(core)
     committed = await core.ledger.propose(PutSecret(record), deadline=deadline)
     await core.ledger.wait_index(committed.index, deadline=deadline)

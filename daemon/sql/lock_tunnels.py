@@ -17,7 +17,6 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.records import PART_TIME_LEVEL
 from mesh.added_fields import added
 from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
@@ -28,19 +27,7 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import RemoteTunnel, Tunnel
 from mesh.versioned import Codec, Limits
-from query.channel.messages import (
-    AboutLocks,
-    AdvisoryLocksKnown,
-    Closed,
-    Decoder,
-    GuessesKnown,
-    KeeperAt,
-    Passed,
-    TenuresKnown,
-    encode,
-)
-from query.store.entries import GUESSES_LEVEL, TENURES_LEVEL
-from query.store.lock_leases import ADVISORY_LEVEL
+from query.channel.messages import AboutLocks, Closed, Decoder, KeeperAt, Passed, ReplicaRole, encode
 
 logger = logging.getLogger(__name__)
 
@@ -74,7 +61,7 @@ class Carried:
 
     applied: int  # by its sender
     payload: bytes
-    has_lease: bool = added(GUESSES_LEVEL, False)  # the sender had a read lease, so `applied` is a read index
+    has_lease: bool = added(30, False)  # the sender had a read lease, so `applied` is a read index
 
 
 class _End:
@@ -131,8 +118,7 @@ class LockTunnels:
         self._ends: dict[int, _End] = {}
         self._say: Callable[[AboutLocks], None] | None = None
         self._started = trio.Event()
-        self._told_level = 0
-        self._told_guesses: GuessesKnown | None = None
+        self._is_replica = False  # as the process knows it
         self._unleased_at = self._lease_asked_at = -inf
         self.wanted = trio.Event()
         """Another node asks for a lock, and there is no process."""
@@ -140,7 +126,7 @@ class LockTunnels:
 
     def take(self, *messages: Passed | Closed) -> None:
         """Relay the process's messages. Those for a closed tunnel are dropped; the process is about to learn of it."""
-        has_lease = self._told_guesses is not None and self._ledger.leader == self._me and self._check_lease()
+        has_lease = self._ledger.leader == self._me and self._check_lease()
         applied, used = self._ledger.state.applied, set()
         for said in messages:
             if (end := self._ends.get(said.tunnel)) is None:
@@ -170,8 +156,8 @@ class LockTunnels:
 
     async def run(self, say: Callable[[AboutLocks], None]) -> None:
         """For one life of the process: tell it where the locks are kept, whenever that changes."""
-        self._say, self._told_level, self._told_guesses = say, 0, None
-        self._tell_level()
+        self._say, self._is_replica = say, False
+        self._tell_role()
         self._started.set()
         try:
             while True:
@@ -195,29 +181,21 @@ class LockTunnels:
             while self._ledger.leader in (leader, None):
                 if leader != self._me and self._is_part_time() != is_part_time:
                     return
-                self._tell_level()
+                self._tell_role()
                 await changes.receive()
 
     def _is_part_time(self) -> bool:
-        mesh, member = self._ledger.state.mesh, self._ledger.state.members.get(self._me)
-        return mesh is not None and mesh.feature_level >= PART_TIME_LEVEL and member is not None and member.is_part_time
+        member = self._ledger.state.members.get(self._me)
+        return member is not None and member.is_part_time
 
-    def _tell_level(self) -> None:
-        if self._say is None or (mesh := self._ledger.state.mesh) is None:
-            return
-        if self._told_level < TENURES_LEVEL <= mesh.feature_level:
-            self._say(TenuresKnown())
-        if self._told_level < ADVISORY_LEVEL <= mesh.feature_level:
-            self._say(AdvisoryLocksKnown())
-        self._told_level = mesh.feature_level
-        guesses = GuessesKnown(self._ledger.configuration.includes(self._me))
-        if mesh.feature_level >= GUESSES_LEVEL and guesses != self._told_guesses:
-            self._say(guesses)
-            self._told_guesses = guesses
+    def _tell_role(self) -> None:
+        is_replica = self._ledger.configuration.includes(self._me)
+        if self._say is not None and is_replica != self._is_replica:
+            self._say(ReplicaRole(is_replica))
+            self._is_replica = is_replica
 
     async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None], is_part_time: bool) -> None:
-        """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,
-        and nobody waits for the next attempt."""
+        """Have a tunnel to the leader. While there is none, the process keeps its own locks instead of waiting."""
         pause_s, has_failed, backoff = 0.0, False, Backoff(FIRST_PAUSE_S, LAST_PAUSE_S)
         while True:
             with self._end() as end:
@@ -311,8 +289,8 @@ class LockTunnels:
 
     async def _hand_over(self, end: _End, carried: Carried) -> None:
         deadline = trio.current_time() + HAND_OVER_S
-        if not self._has_applied(carried) and self._told_guesses == GuessesKnown(is_replica=True):
-            with trio.move_on_after(SHARED_S):  # a leader of an older version sends no entries for a message
+        if not self._has_applied(carried) and self._is_replica:
+            with trio.move_on_after(SHARED_S):
                 await self._ledger.wait_index(carried.applied, deadline=deadline)
         if not self._has_applied(carried):
             await self._ledger.read_barrier(deadline=deadline)  # who only waits is told with the next heartbeat

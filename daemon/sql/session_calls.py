@@ -74,7 +74,7 @@ class SessionCalls:
             else:
                 self._nursery.start_soon(self._answer_later, Answer(call.number, told.detail), told.index, deadline)
 
-        propose_soon(self._ledger, call.entry, deadline=deadline, level=call.level, tell=tell)
+        propose_soon(self._ledger, call.entry, deadline=deadline, tell=tell)
 
     def _end_barrier(self, call: ReadBarrier, deadline: float, is_confirmed: bool) -> None:
         if self._has_ended:

@@ -41,5 +41,5 @@ def read_instances(connection: Reader) -> list[Instance]:
 
 
 def change_entry(oid: int, before: int, instance: Instance | None) -> bytes:
-    """Encode the log entry that creates (`before` is 0), changes or removes an instance. It needs `SHARDS_LEVEL`."""
+    """Encode the log entry that creates (`before` is 0), changes or removes an instance."""
     return SQL.encode(Commit((ObjectChange(oid, before, b"" if instance is None else CATALOG.encode(instance)),), ()))

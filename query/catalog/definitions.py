@@ -6,7 +6,6 @@ as PostgreSQL SQL with resolved names, and are bound again when used.
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 from mesh.dataclass import dataclass
@@ -23,11 +22,6 @@ ROW_TYPE = 0x8000_0000
 ROW_ARRAY = 0xC000_0000
 """The same for the array type of a row type."""
 
-NEWER_KIND = re.compile(rb"\x93[\xa0-\xbf]catalog\.(?!database|instance|role|schema|table|sharded|index|view|sequence)")
-"""Matches the start of an encoded record that nodes below feature level 20 cannot read."""
-
-DEFAULT_PRIVILEGES_KIND = "catalog.default-privileges"
-"""The kind of record that nodes below feature level 28 cannot read."""
 
 PUBLIC = 0
 """Among the grantees of a `Grant`: everybody."""
@@ -227,11 +221,7 @@ class DirectoryEntry:
 @CATALOG.message("catalog.sharded-table")
 @dataclass(frozen=True, slots=True)
 class ShardedTable(Table):
-    """A table whose rows are divided among shards by a shard key. The main Raft group still orders all its writes.
-
-    It is a separate message type, so that older nodes can still read the definitions of unsharded tables during an
-    upgrade.
-    """
+    """A table whose rows are divided among shards by a shard key. The main Raft group still orders all its writes."""
 
     shard_key: int = 0  # a column's number
     shard_step: int = 0  # for RANGE, in the units of the key's stored form
@@ -268,10 +258,7 @@ class Index:
 @CATALOG.message("catalog.referenced-index")
 @dataclass(frozen=True, slots=True)
 class ReferencedIndex(Index):
-    """A unique index that is, or once was, the target of a foreign key.
-
-    Nodes on older versions (below feature level 20) reject foreign keys that target an index.
-    """
+    """A unique index that is, or once was, the target of a foreign key."""
 
 
 @CATALOG.message("catalog.unbuilt-index")

@@ -56,7 +56,6 @@ class Propose:
     number: int
     seconds: float
     entry: bytes
-    level: int  # that the mesh has to have for it
     is_blind: bool = False  # see `Access.propose_soon`
 
 
@@ -176,26 +175,10 @@ class KeeperAt:
     is_part_time: bool = False  # this node's role
 
 
-@CHANNEL.message("tenures-known")
+@CHANNEL.message("replica-role")
 @dataclass(frozen=True, slots=True)
-class TenuresKnown:
-    """Tells the SQL process that all nodes are new enough to use lock epochs ("tenures"; see `TENURES_LEVEL`).
-
-    A lock epoch is a random id that the lock manager issues and each commit carries, so that a commit whose locks were
-    lost can be rejected.
-    """
-
-
-@CHANNEL.message("advisory-locks-known")
-@dataclass(frozen=True, slots=True)
-class AdvisoryLocksKnown:
-    """Announces that all nodes support advisory locks (feature level `ADVISORY_LEVEL`)."""
-
-
-@CHANNEL.message("guesses-known")
-@dataclass(frozen=True, slots=True)
-class GuessesKnown:
-    """Announces that all nodes support guessed lock requests (feature level `GUESSES_LEVEL`)."""
+class ReplicaRole:
+    """Tells the SQL process whether this node is a voter or learner of the Raft group, when that changes."""
 
     is_replica: bool  # the leader sends this node its entries; an observer has to request them
 
@@ -247,7 +230,7 @@ class HolderAnswer:
     response: bytes
 
 
-AboutLocks = KeeperAt | TenuresKnown | AdvisoryLocksKnown | GuessesKnown | Passed | Closed
+AboutLocks = KeeperAt | ReplicaRole | Passed | Closed
 Call = Propose | ReadBarrier | Age
 AboutTraces = SetTracing | SpanBatch
 AboutHolders = AskHolder | HolderAnswer

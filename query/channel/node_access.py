@@ -27,7 +27,7 @@ from query.channel.messages import Age, Answer, Begin, Call, Failure, Propose, R
 from query.shards.open_transactions import OpenTransactions
 from query.spill.connections import Connections
 from query.spill.files import SORT_BYTES, SORTS, Spill, SpillLimits
-from query.store.entries import BEHIND, FEATURE_LEVEL, REFUSED, SQL, TOGETHER_LEVEL, Together, level_of
+from query.store.entries import REFUSED, SQL, Together
 from query.store.refusals import sql_error
 
 if TYPE_CHECKING:
@@ -242,7 +242,7 @@ class NodeAccess:
             )
         waiting = _Waiting(trio.lowlevel.current_task(), deadline, entry=entry)
         if takes_long or len(entry) > TOGETHER_BYTES_MAX:
-            self._propose(entry, [waiting], level_of(entry) if takes_long else FEATURE_LEVEL)
+            self._propose(entry, [waiting])
         else:
             self._gather(waiting)
         told = await waiting.wait()
@@ -324,15 +324,12 @@ class NodeAccess:
                 self._schedule_barrier()
 
     def _tell_each(self, proposed: Sequence[_Asking], told: Answer | Failure) -> None:
-        """What became of entries that went together.
-
-        Those that were refused go alone, and are told why; so do all while a node of the mesh does not know such ones.
-        """
+        """Report the result of each entry of a batch. A refused entry is proposed again alone, to get its error."""
         answers: list[Answer | Failure | None]
         if isinstance(told, Answer):
             answers = [None if word == REFUSED else Answer(told.number, word) for word in told.detail.split("\n")]
         else:
-            answers = [None if told.code == BEHIND else told] * len(proposed)
+            answers = [told] * len(proposed)
         for waiting, answer in zip(proposed, answers, strict=True):
             if answer is None:
                 self._propose(waiting.entry, [waiting])
@@ -354,14 +351,14 @@ class NodeAccess:
             self._together = self._propose(proposed[0].entry, proposed)
         else:
             entry = SQL.encode(Together(tuple([waiting.entry for waiting in proposed])))
-            self._together = self._propose(entry, proposed, TOGETHER_LEVEL)
+            self._together = self._propose(entry, proposed)
 
-    def _propose(self, entry: bytes, asking: Sequence[_Asking], level: int = FEATURE_LEVEL) -> int:
+    def _propose(self, entry: bytes, asking: Sequence[_Asking]) -> int:
         """Returns the call's number."""
         number = self._next_number()
         deadline = asking[0].deadline if len(asking) == 1 else max([waiting.deadline for waiting in asking])
         is_blind = len(asking) == 1 and asking[0].is_blind  # those that go together share their commit anyway
-        self._call(Propose(number, deadline - self._now(), entry, level, is_blind), asking)
+        self._call(Propose(number, deadline - self._now(), entry, is_blind), asking)
         return number
 
     def _schedule_barrier(self) -> None:

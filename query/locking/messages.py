@@ -11,7 +11,6 @@ from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
 from query.execution.concurrency.locks import FEW_ROWS, UPDATE, Keys
 from query.execution.concurrency.row_numbers import PAGE, RowNumbers
-from query.store.entries import GUESSES_LEVEL
 
 LOCKS = Codec(Limits(total_bytes_max=256 * 1024))
 
@@ -94,7 +93,7 @@ class Ask:
     wants: tuple[Want, ...]
     waits: bool
     is_last: bool  # see `RowLocks.take_keys`
-    basis: Basis | None = added(GUESSES_LEVEL, None)  # makes it a guess, which is granted completely or not at all
+    basis: Basis | None = added(30, None)  # makes it a guess, which is granted completely or not at all
 
 
 @LOCKS.message("locks.granted")

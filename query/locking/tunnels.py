@@ -11,7 +11,7 @@ import trio
 
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
 from query.access import NEWEST_S, Access
-from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, ReplicaRole
 from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.messages import Reply, ToManager
 from query.locking.advisory.node import AdvisoryNode, Link
@@ -45,6 +45,7 @@ class TunnelEnds:
         locks.remote_holders = lambda: (each for keeper in self._keepers.values() for each in keeper.holders.values())
         self.heard = 0
         """How often other nodes have wanted something."""
+        self._begin_tenure()
 
     @property
     def keeps_any(self) -> bool:
@@ -74,12 +75,8 @@ class TunnelEnds:
                     self._advisory.follow(None)
                 if before is not None:  # last, because its callbacks may start statements
                     before.end()
-            case AdvisoryLocksKnown():
-                self._advisory.is_supported = True
-            case GuessesKnown(is_replica):
-                locks.may_guess, locks.is_replica = True, is_replica
-            case TenuresKnown():
-                self._begin_tenure()
+            case ReplicaRole(is_replica):
+                locks.is_replica = is_replica
             case Closed(tunnel):
                 self._close(tunnel)
             case Passed(tunnel, payload, is_current):
@@ -92,10 +89,9 @@ class TunnelEnds:
 
     def _close(self, tunnel: int) -> None:
         """Pass a node's locks on, after fencing its commits that may still be under way."""
-        keeper, tenure = self._keepers.get(tunnel), self._locks.tenure
-        if keeper is None:
+        if (keeper := self._keepers.get(tunnel)) is None:
             return
-        if tenure is None or not keeper.holders or tunnel not in self._part_time:
+        if not keeper.holders or tunnel not in self._part_time:
             self._release(tunnel, is_fenced=not (keeper.holders or keeper.permits))
             return
 
@@ -104,7 +100,7 @@ class TunnelEnds:
                 logger.info("could not revoke the locks of a part-time node, so a new lock epoch begins: %s", result)
             self._release(tunnel, is_fenced=not isinstance(result, FreecloudError))
 
-        entry = SQL.encode(RevokeLocks(sub_epoch(tenure, tunnel)))
+        entry = SQL.encode(RevokeLocks(sub_epoch(self._tenure, tunnel)))
         if not self._access.propose_soon(entry, deadline=trio.current_time() + NEWEST_S, tell=release):
             self._release(tunnel, is_fenced=False)
 
@@ -112,20 +108,19 @@ class TunnelEnds:
         if (keeper := self._keepers.pop(tunnel, None)) is None:
             return
         self._part_time.discard(tunnel)
-        if not is_fenced and self._locks.tenure is not None:
+        if not is_fenced:
             self._begin_tenure()
         self._advisory.disconnect(tunnel)
         keeper.end()
         self._locks.are_handed_on = bool(self._keepers)
 
     def _begin_tenure(self) -> None:
-        self._locks.tenure = (1 + secrets.randbelow(2**62 // SUB_EPOCHS)) * SUB_EPOCHS
+        self._tenure = self._locks.tenure = (1 + secrets.randbelow(2**62 // SUB_EPOCHS)) * SUB_EPOCHS
         for tunnel in self._keepers:
             self._tell_tenure(tunnel)
 
     def _tell_tenure(self, tunnel: int) -> None:
-        if (tenure := self._locks.tenure) is not None:
-            self._pass(tunnel, Tenure(sub_epoch(tenure, tunnel) if tunnel in self._part_time else tenure))
+        self._pass(tunnel, Tenure(sub_epoch(self._tenure, tunnel) if tunnel in self._part_time else self._tenure))
 
     def _hear(self, tunnel: int, payload: bytes, *, is_current: bool) -> None:
         said: object = LOCKS.decode(payload)

@@ -24,7 +24,7 @@ ROWS_AT_ONCE = 100
 KEYS_AT_ONCE = 500
 
 _INDEX = f"{DROPPED_PREFIX}_index"
-"""The prefix of dropped indexes until deletion. Older versions expect a digit after `DROPPED_PREFIX` and skip it."""
+"""The prefix of dropped indexes until deletion."""
 
 _FIRST = f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB '{DROPPED_PREFIX}*' LIMIT 1"
 

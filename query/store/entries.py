@@ -7,44 +7,10 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
-from query.catalog.definitions import CATALOG as DEFINITIONS
-from query.catalog.definitions import DEFAULT_PRIVILEGES_KIND, NEWER_KIND, Instance
 
 PART = "sql"
 """The name of the SQL store's sub-state-machine in the cluster's Raft group."""
 
-FEATURE_LEVEL = 7
-"""The cluster feature level that adds SQL tables. An older node would stop at the first SQL entry."""
-
-TOGETHER_LEVEL = 8
-"""The cluster feature level that adds batched entries (`Together`). An older node would stop at the first one."""
-
-DEFINITIONS_LEVEL = 10
-"""The cluster feature level that adds the current encoding of table definitions."""
-
-FRAGMENTS_LEVEL = 11
-"""The cluster feature level that adds rows larger than one Raft entry."""
-
-SHARING_LEVEL = 11
-"""The cluster feature level that adds `SharingCommit`. Below it, a FOR SHARE row is sent as an update."""
-
-TENURES_LEVEL = 12
-"""The cluster feature level that adds the check of a transaction's lock epoch at commit."""
-
-ROUTINES_LEVEL = 20
-"""The feature level that adds enums, functions, triggers, extensions, materialized views and catalog-only indexes."""
-
-DEFAULT_PRIVILEGES_LEVEL = 28
-"""The cluster feature level that adds ALTER DEFAULT PRIVILEGES."""
-
-READERS_LEVEL = 30
-"""The cluster feature level that adds GRANT SELECT ON DATABASE, for read-only logins to managed databases."""
-
-GUESSES_LEVEL = 30
-"""The cluster feature level that adds guessed lock requests; see `query.locking.guesses`."""
-
-SHARDS_LEVEL = 17
-"""The cluster feature level that adds sharded tables and attached PostgreSQL servers."""
 
 SHARD_MAP_KINDS = b"sql.shards."
 """The kind prefix of shard map entries (`query.shards.transitions`). A kind must be shorter than 32 characters."""
@@ -52,8 +18,6 @@ SHARD_MAP_KINDS = b"sql.shards."
 NO_TENURE = 0
 """The lock epoch of a transaction that may have lost its locks. It matches no epoch, not even itself."""
 
-BEHIND = "feature.behind"
-"""The error code for a feature that some nodes are too old to support."""
 
 CATALOG = 0
 """The pseudo table oid that stands for the catalog."""
@@ -256,32 +220,3 @@ class SetSequence:
     sequence: int
     value: int
     is_called: bool  # as in `setval`: if true, the next value comes after `value`
-
-
-def level_of(payload: bytes) -> int:
-    """Return the feature level (protocol version) that nodes need to apply this encoded, unbatched SQL entry."""
-    if b"catalog.instance" in payload and _admits_readers(SQL.decode(payload)):
-        return READERS_LEVEL
-    if NEWER_KIND.search(payload):
-        return DEFAULT_PRIVILEGES_LEVEL if DEFAULT_PRIVILEGES_KIND.encode() in payload else ROUTINES_LEVEL
-    if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # the header only
-        return FRAGMENTS_LEVEL
-    if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):
-        return SHARING_LEVEL
-    if payload.startswith(SQL.encode(RelyingCommit((), ())).partition(b"\x90")[0]):
-        return TENURES_LEVEL
-    if payload.startswith(SQL.encode(ShardedCommit((), ())).partition(b"\x90")[0]):
-        return SHARDS_LEVEL
-    if payload.startswith(SQL.encode(StageImages(b"", 0, ())).partition(b"\xc4")[0]):
-        return SHARDS_LEVEL
-    if payload.startswith(SHARD_MAP_KINDS, 2):  # after the msgpack headers of the list and the kind
-        return SHARDS_LEVEL
-    head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
-    defines = payload.startswith(head) and not payload.startswith(head + no_objects)
-    return DEFINITIONS_LEVEL if defines else FEATURE_LEVEL
-
-
-def _admits_readers(entry: object) -> bool:
-    changes = entry.objects if isinstance(entry, Commit) else ()
-    defined: list[object] = [DEFINITIONS.decode(each.definition) for each in changes if each.definition]
-    return any("r" in grant.privileges for each in defined if isinstance(each, Instance) for grant in each.grants)

@@ -11,9 +11,6 @@ from mesh.dataclass import dataclass
 from query.store.entries import SQL
 from query.store.refusals import stale
 
-ADVISORY_LEVEL = 20
-"""The cluster feature level that adds advisory locks and transaction ids."""
-
 FIRST_ID = 3
 """PostgreSQL reserves the lower transaction ids."""
 

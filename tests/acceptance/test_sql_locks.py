@@ -11,14 +11,12 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
-from query.store.entries import GUESSES_LEVEL
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
-from tests.acceptance.test_second_release import levels
 from tests.acceptance.test_sql_guarantees import DONE, needs_programs, told, value
 from tests.e2e.bank_clients import Connection, connect
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import open_branches, pgbench, unbalanced
-from tests.old_versions import THIRD_RELEASE
+from tests.old_versions import FOURTH_RELEASE
 
 ADD = "UPDATE counts SET n = n + 1"
 ROWS = 5000
@@ -72,7 +70,7 @@ def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None
 @needs_programs
 def test_released_nodes_share_their_locks_with_new_ones_in_both_roles(tmp_path: Path) -> None:
     with scratch() as folder, cluster(folder) as mesh:
-        use_released_version(mesh, tmp_path, THIRD_RELEASE)
+        use_released_version(mesh, tmp_path, FOURTH_RELEASE)
         mesh.start(3)
         open_branches(mesh.nodes[0])
         old, new, last = leader_first(mesh)
@@ -85,10 +83,6 @@ def test_released_nodes_share_their_locks_with_new_ones_in_both_roles(tmp_path: 
         wait_until("a new node leads", lambda: mesh.leader() in (new, last))
         assert old.up().status == 0
         mesh.settle()
-        transfer_through_all(mesh)
-        assert levels(mesh) == {GUESSES_LEVEL - 1}
-        upgrade(old)
-        wait_until("the feature level is raised", lambda: min(levels(mesh)) >= GUESSES_LEVEL)
         transfer_through_all(mesh)
 
 

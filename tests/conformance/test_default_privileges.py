@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 
 from mesh.errors import FreecloudError
-from query.catalog.definitions import CATALOG, DefaultPrivileges, EnumType
-from query.store.entries import DEFAULT_PRIVILEGES_LEVEL, SQL, Commit, ObjectChange, level_of
 from tests.conformance import test_backup_between_engines as backups
 from tests.conformance.test_backup_between_engines import Connect, back_up, restore, run
 
@@ -78,9 +76,3 @@ def test_a_concurrent_change_fails_the_later_commit(ours: tuple[Connect, Connect
         with pytest.raises(FreecloudError) as raised:
             list(session.rows("TABLE pg_default_acl; COMMIT"))
     assert (raised.value.stable_code, run(connect, "SELECT defaclacl FROM pg_default_acl")) == ("sql.40001", left)
-
-
-def test_their_record_needs_its_feature_level() -> None:
-    records = EnumType(1, 2, "mood", 3, 4, ()), DefaultPrivileges(5, 6, 0, 3, "type", ())
-    changes = tuple(ObjectChange(each.oid, 0, CATALOG.encode(each)) for each in records)
-    assert level_of(SQL.encode(Commit(changes, ()))) == DEFAULT_PRIVILEGES_LEVEL

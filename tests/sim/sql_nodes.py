@@ -4,7 +4,6 @@
 """
 
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import replace
 from functools import partial
 from math import inf
 from types import SimpleNamespace
@@ -48,9 +47,9 @@ class SqlNode(StandaloneStore):
 
     batch = nullcontext()
 
-    def __init__(self, mesh, name, folder, level, nodes, nursery):
+    def __init__(self, mesh, name, folder, nodes, nursery):
         super().__init__(folder)
-        self._mesh, self._node, self._level, self._nodes, self._nursery = mesh, mesh.nodes[name], level, nodes, nursery
+        self._mesh, self._node, self._nodes, self._nursery = mesh, mesh.nodes[name], nodes, nursery
         self._seat, self._results, self._is_confirmed, self._id = self._node.agreeing, {}, False, node_id(name)
         self.leader, self.configuration = self._seat.group.leader, self._seat.group.configuration
         self.barriers = 0
@@ -114,8 +113,7 @@ class SqlNode(StandaloneStore):
     @property
     def state(self):
         state = self._seat.state
-        mesh = replace(state.mesh, feature_level=self._level)
-        return SimpleNamespace(applied=state.applied, is_in_sync=state.is_in_sync, members=state.members, mesh=mesh)
+        return SimpleNamespace(applied=state.applied, is_in_sync=state.is_in_sync, members=state.members)
 
     @asynccontextmanager
     async def watch(self):
@@ -142,7 +140,7 @@ class SqlNode(StandaloneStore):
         return mine
 
 
-def run_with_sql(mesh, folder, level, test):
+def run_with_sql(mesh, folder, test):
     """Run `await test(nodes)`, with a `SqlNode` for each name. Time passes only while all tasks and threads wait."""
     clock = trio.testing.MockClock()
 
@@ -159,7 +157,7 @@ def run_with_sql(mesh, folder, level, test):
         by_id = {}
         async with trio.open_nursery() as nursery:
             for name in mesh.nodes:
-                by_id[node_id(name)] = SqlNode(mesh, name, folder / name, level, by_id, nursery)
+                by_id[node_id(name)] = SqlNode(mesh, name, folder / name, by_id, nursery)
             nursery.start_soon(pass_time)
             with trio.fail_after(60):
                 await test({name: by_id[node_id(name)] for name in mesh.nodes})

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 import trio
 
-from query.store.entries import GUESSES_LEVEL
 from tests.sim.sql_nodes import run_with_sql
 from tests.sim.test_direct_reads import ROUND_TRIP_S, Mesh
 from tests.unit.query.clients import ask, say
@@ -36,7 +35,7 @@ def patient(monkeypatch):
     monkeypatch.setattr("query.execution.runner.ON_THE_LOOP_S", 10.0)
 
 
-def count_trips(folder, *, level=GUESSES_LEVEL, voters=3, trip_s=ROUND_TRIP_S, pause_s=0.0, has_writer=False):
+def count_trips(folder, *, voters=3, trip_s=ROUND_TRIP_S, pause_s=0.0, has_writer=False):
     """Return the round trips of each of `STATEMENTS` in one transaction, and the follower's read barriers."""
     mesh, trips, barriers = Mesh(voters), [], []
     mesh.network.options = replace(mesh.network.options, delay_min_s=trip_s / 2)
@@ -67,7 +66,7 @@ def count_trips(folder, *, level=GUESSES_LEVEL, voters=3, trip_s=ROUND_TRIP_S, p
         assert await say(reader, "SELECT sum(balance), count(*) FROM accounts WHERE id < 9") == [(3, 7)]
         assert await say(reader, "SELECT id, payer FROM orders ORDER BY id") == [(1, None), (2, 4)]
 
-    run_with_sql(mesh, folder, level, test)
+    run_with_sql(mesh, folder, test)
     return trips, barriers
 
 
@@ -88,11 +87,6 @@ def test_in_a_quick_series_the_leaders_lease_replaces_the_barrier(tmp_path, monk
     assert barriers[-2:] == [0, 0], barriers
 
 
-def test_until_all_nodes_are_upgraded_a_write_takes_two_round_trips(tmp_path):
-    trips, _ = count_trips(tmp_path, level=GUESSES_LEVEL - 1)
-    assert list(map(round, trips)) == [2, 1, 2, 2, 2, 2, 2, 2]
-
-
 def test_preparing_a_statement_takes_one_round_trip_and_sees_the_newest_types(tmp_path):
     mesh = Mesh(3)
 
@@ -107,7 +101,7 @@ def test_preparing_a_statement_takes_one_round_trip_and_sees_the_newest_types(tm
         assert 0.99 < (trio.current_time() - began) / ROUND_TRIP_S < 1.5
         assert prepared.columns == (await owner.prepare(STATEMENTS[1], ())).columns
 
-    run_with_sql(mesh, tmp_path, GUESSES_LEVEL, test)
+    run_with_sql(mesh, tmp_path, test)
 
 
 def test_a_waiter_goes_on_half_a_round_trip_after_the_leader_has_committed(tmp_path):
@@ -130,4 +124,4 @@ def test_a_waiter_goes_on_half_a_round_trip_after_the_leader_has_committed(tmp_p
             await say(waiter, "COMMIT")
         assert await say(holder, STATEMENTS[1]) == [(8,)]
 
-    run_with_sql(mesh, tmp_path, GUESSES_LEVEL, test)
+    run_with_sql(mesh, tmp_path, test)

@@ -28,7 +28,7 @@ async def attach_instance(call: Call) -> InstanceAttached:
     address = parse_url(wanted["url"], wanted.get("ca") or "")
     services, name, allows = call.services, wanted["name"], wanted.get("allow_direct")
     if allows:
-        check_allowable(services.ledger.state, "this server", wanted["role"])
+        check_allowable("this server", wanted["role"])
     attached = await attach(services, services.instances, name, address, size, bool(wanted.get("replace")))
     with trio.CancelScope(shield=True):  # a client that leaves must not keep the new URL from the replicas
         direct = await set_direct(services, services.instances, services.scheduler, name, allows, has_new_url=True)

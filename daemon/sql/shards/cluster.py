@@ -12,7 +12,7 @@ import trio
 from consensus.fsm.encrypted_sqlite import translate_errors
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.leader_duties import GossipStatus
-from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
+from consensus.ledger.records import Member, MemberStatus
 from daemon.base.advice import MISSING_COPIES, symptom
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -73,7 +73,6 @@ class Cluster:
     def _nodes(self) -> dict[str, Candidate]:
         state, now = self._core.ledger.state, trio.current_time()
         sights = self._core.views.observations(state)
-        has_extra_copies = state.mesh is not None and state.mesh.feature_level >= PART_TIME_LEVEL
         nodes: dict[str, Candidate] = {}
         for node, member in sorted(state.active_members().items()):
             if not member.trusted:
@@ -94,7 +93,7 @@ class Cluster:
                 absent_s=absent_s,
                 is_restarting=seen is not None and seen.status is GossipStatus.AWAY,
                 boot=member.boot.nonce,
-                is_part_time=member.is_part_time and has_extra_copies,
+                is_part_time=member.is_part_time,
                 is_rationed=is_rationed(self._core.ledger, self._core.peers, node),
             )
         return nodes

@@ -10,15 +10,14 @@ from math import inf
 import trio
 
 from consensus.ledger.leadership import Term
-from consensus.ledger.records import PART_TIME_LEVEL
 from daemon.cluster.core import NodeCore
 from daemon.sql.shards.cluster import Cluster
 from mesh.errors import FreecloudError
 from query.shards.messages import Poll, Report
 from query.shards.placing.coordinator import MOVING_S, Coordinator, Decision
 from query.shards.snapshot import MORE_TO_TRIM
-from query.shards.transitions import Adopt, Advance, AdvanceWithExtras, MapEntry
-from query.store.entries import SHARDS_LEVEL, SQL
+from query.shards.transitions import Advance, MapEntry
+from query.store.entries import SQL
 from query.store.proposing import propose
 from query.store.refusals import CODE
 
@@ -34,8 +33,7 @@ TRIMS_MAX = 8
 
 async def propose_change(core: NodeCore, entry: MapEntry, deadline: float) -> str:
     """Apply an entry to the shard map, and return its result. It raises like `Ledger.propose`."""
-    level = PART_TIME_LEVEL if isinstance(entry, Adopt | AdvanceWithExtras) else SHARDS_LEVEL
-    return (await propose(core.ledger, SQL.encode(entry), deadline=deadline, level=level)).detail
+    return (await propose(core.ledger, SQL.encode(entry), deadline=deadline)).detail
 
 
 class Leadership:

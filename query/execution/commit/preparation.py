@@ -56,7 +56,7 @@ async def commit_changes(
         entry = Commit((), (), tables_read(reads), b"", tuple(at for at in stands if defined.get(at.sequence)))
         await propose_defined(tools, entry, rows, defined, transaction.stored, reliance(transaction, rows), sharding)
     else:
-        shared = None if objects else transaction.locked.to_look_at(rows, transaction.catalog)
+        shared = () if objects else transaction.locked.to_look_at(rows, transaction.catalog)
         entry = Commit((), (), tables_read(reads))
         await propose(tools, entry, rows, transaction.stored, shared, reliance(transaction, rows), sharding)
     return True

@@ -11,7 +11,7 @@ from itertools import count
 import trio
 
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError, ProtocolError
+from mesh.errors import ProtocolError
 from mesh.versioned import Codec
 from query.access import Access, harmless
 from query.catalog.catalog import Catalog
@@ -22,14 +22,12 @@ from query.errors import SqlError
 from query.execution.commit.chunks import PART_BYTES, PIECE_BYTES, ChangedRows, in_pieces
 from query.execution.commit.ddl_conflicts import Defined, refuse_clashes
 from query.execution.commit.large_rows import in_steps
-from query.execution.concurrency.locked_rows import ShareLockedRows
 from query.execution.resources import SessionResources
 from query.execution.writing.row_evaluator import Outcome
 from query.limits import Limit
 from query.shards.writing.full_buffer import retry_while_full
 from query.store import entries
 from query.store.entries import (
-    BEHIND,
     JOINED,
     NO_TENURE,
     SQL,
@@ -39,6 +37,7 @@ from query.store.entries import (
     Reliance,
     RelyingCommit,
     RowImages,
+    RowsSeen,
     ShardedCommit,
     SharingCommit,
     Stage,
@@ -82,13 +81,14 @@ async def propose(
     entry: Commit,
     rows: Sequence[ChangedRows],
     stored: Catalog,
-    shared: ShareLockedRows | None,
+    shared: tuple[RowsSeen, ...],
     reliance: Reliance | None,
     sharding: Sharding | None = None,
 ) -> None:
     """Commit a transaction through Raft, sending what does not fit in its commit entry in earlier entries.
 
-    `stored` is the catalog under which the rows were read.
+    `stored` is the catalog under which the rows were read. `shared` has the rows that were locked FOR SHARE or FOR KEY
+    SHARE, which the commit verifies.
     """
     once = partial(_propose, tools, entry, rows, stored, shared, reliance, sharding)
     await (once() if sharding is None else retry_while_full(tools.runner, once))
@@ -99,7 +99,7 @@ async def _propose(
     entry: Commit,
     rows: Sequence[ChangedRows],
     stored: Catalog,
-    shared: ShareLockedRows | None,
+    shared: tuple[RowsSeen, ...],
     reliance: Reliance | None,
     sharding: Sharding | None,
 ) -> None:
@@ -121,21 +121,11 @@ async def _propose(
     whole = Commit(entry.objects, last, entry.reads, staged.name, entry.sequences)
     payload = SQL.encode(_relying(whole, reliance, shared, sharding))
     is_heavy = len(steps) > len(rows) or len(entry.objects) > FEW_OBJECTS
-    room = ENTRY_BYTES if shared is None else PIECE_BYTES
+    room = PIECE_BYTES if shared else ENTRY_BYTES
     if len(payload) > room or is_heavy:  # only a staged commit is sure to be applied in steps
         await staged.add(last)
         payload, last = SQL.encode(_relying(replace(entry, staged=staged.name), reliance, shared, sharding)), ()
-    if shared is not None and reliance is None and sharding is None:
-        sharing = SQL.encode(SharingCommit((), last, entry.reads, staged.name, (), shared.seen))
-        try:  # unbatched, because only then is the mesh's feature level checked
-            await tools.access.propose(sharing, deadline=staged.commit_deadline(), takes_long=True)
-        except FreecloudError as error:
-            if error.stable_code != BEHIND:
-                raise
-            payload = SQL.encode(Commit((), last + shared.as_changes, entry.reads, staged.name))
-        else:
-            return
-    takes_long = bool(staged.name or entry.objects or (shared and reliance))
+    takes_long = bool(staged.name or entry.objects or shared)
     await tools.access.propose(payload, deadline=staged.commit_deadline(), takes_long=takes_long)
 
 
@@ -144,11 +134,11 @@ def _are_small(images: Sequence[RowImages]) -> bool:
 
 
 def _relying(
-    entry: Commit, reliance: Reliance | None, shared: ShareLockedRows | None, sharding: Sharding | None
+    entry: Commit, reliance: Reliance | None, shared: tuple[RowsSeen, ...], sharding: Sharding | None
 ) -> Commit:
+    fields = entry.objects, entry.tables, entry.reads, entry.staged, entry.sequences, shared
     if reliance is None and sharding is None:
-        return entry
-    fields = entry.objects, entry.tables, entry.reads, entry.staged, entry.sequences, shared.seen if shared else ()
+        return SharingCommit(*fields) if shared else entry
     reliance = reliance or Reliance(NO_TENURE, 0, (), ())
     if sharding is None:
         return RelyingCommit(*fields, reliance)
@@ -232,7 +222,7 @@ async def propose_defined(
         reads = (*entry.reads, TableRead(entries.CATALOG, newest.version))
         try:
             defining = replace(entry, objects=objects, reads=reads)
-            return await propose(tools, defining, rows, stored, None, reliance, sharding)
+            return await propose(tools, defining, rows, stored, (), reliance, sharding)
         except SqlError as error:
             if error.sqlstate != "40001" or attempt == TRIES_MAX:
                 raise

@@ -14,7 +14,6 @@ from itertools import islice
 import apsw
 import msgpack
 
-from mesh.dataclass import dataclass
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable, Table
 from query.context import interrupts
@@ -28,7 +27,7 @@ from query.execution.fast_path.short_reads import ShortReads
 from query.execution.writing.constraints import keyed_columns
 from query.shards.writing.prefetching import ID
 from query.shards.writing.rechecks import stamp_query
-from query.store.entries import RowsSeen, TableChanges
+from query.store.entries import RowsSeen
 from query.types import Value
 
 LOOKED_UP_MAX = 1000
@@ -54,14 +53,6 @@ class RowLockConflict(Exception):
     def __init__(self, holder: Holder) -> None:
         super().__init__(holder)
         self.holder = holder
-
-
-@dataclass(frozen=True, slots=True)
-class ShareLockedRows:
-    """The rows that a transaction locked FOR SHARE or FOR KEY SHARE. Its commit verifies that they are unchanged."""
-
-    seen: tuple[RowsSeen, ...]
-    as_changes: tuple[TableChanges, ...]  # the same rows as no-op updates, for a mesh below `SHARING_LEVEL`
 
 
 class LockedRows:
@@ -311,29 +302,17 @@ class LockedRows:
             if rows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
 
-    def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> ShareLockedRows | None:
-        """Return the rows locked FOR SHARE or FOR KEY SHARE, which must be unchanged at commit, or None."""
+    def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> tuple[RowsSeen, ...]:
+        """Return the rows locked FOR SHARE or FOR KEY SHARE, which must be unchanged at commit."""
         if not self.shared:
-            return None
-        own = {
-            (each.table, row[0])
-            for each in changes
-            for row in (*each.updated, *each.deleted)
-            if (each.table, row[0]) in self.shared
-        }
+            return ()
         emptied = {each.table for each in changes if each.emptied}
         seen: dict[tuple[int, tuple[int, ...]], list[Sequence[Value]]] = {}
-        stamps: dict[int, list[tuple[int, int]]] = {}
         for (table, row), (columns, values) in self.shared.items():
             if table not in emptied and catalog.find(table) is not None:
                 seen.setdefault((table, columns), []).append((row, *values))
-                if (table, row) not in own:
-                    stamps.setdefault(table, []).append((row, self._stamps[table][row]))
         entry, pack = catalog.entry_of, msgpack.packb
-        return ShareLockedRows(
-            tuple(RowsSeen(table, entry(table), columns, pack(rows)) for (table, columns), rows in seen.items()),
-            tuple(TableChanges(table, entry(table), (), updated=pack(rows)) for table, rows in stamps.items()),
-        )
+        return tuple(RowsSeen(table, entry(table), columns, pack(rows)) for (table, columns), rows in seen.items())
 
 
 def _key_columns(stored: Catalog, table: int) -> tuple[int, ...]:

@@ -81,11 +81,9 @@ class RowLocks:
         self.keeper: LockClient | None = None
         """The remote lock manager, to use instead of `take`; None if this process manages the locks."""
         self.tenure: int | None = None
-        """The lock epoch of this process's locks; None if the mesh does not use lock epochs."""
+        """The lock epoch of this process's locks; None for a store without a mesh."""
         self.is_part_time = False
         """Whether this is a part-time node, whose commits count only with locks from the leader."""
-        self.may_guess = False
-        """Whether every lock manager accepts guesses; see `query.locking.guesses`."""
         self.is_replica = False
         """Whether the leader sends this node the committed entries together with a lock reply."""
         self.permits: list[CachedInsertLock] = []

@@ -92,8 +92,6 @@ class AdvisoryNode:
 
     def __init__(self, locks: RowLocks, access: Access) -> None:
         self._locks, self._access = locks, access
-        self.is_supported = False
-        """All nodes know advisory locks."""
         self.link: Link | None = None
         """None: the manager is out of reach."""
         self._manager: Manager | None = None
@@ -106,7 +104,6 @@ class AdvisoryNode:
         """Return the one of this process. A store without a mesh manages its own locks."""
         if locks.advisory is None:
             locks.advisory = cls(locks, access)
-            locks.advisory.is_supported = True
             locks.advisory.lead()
         return locks.advisory
 

@@ -38,7 +38,7 @@ from query.locking.advisory.messages import (
     ToManager,
 )
 from query.locking.advisory.node import AdvisoryNode, Link
-from query.store.lock_leases import ADVISORY_LEVEL, IS_VALID
+from query.store.lock_leases import IS_VALID
 
 if TYPE_CHECKING:
     from query.execution.resources import SessionResources
@@ -293,9 +293,6 @@ class SessionLocks:
         runner, deadline = self._tools.runner, None
         while True:
             if (link := self._node.link) is not None:
-                if not self._node.is_supported:
-                    what = "advisory locks, pg_locks and transaction ids are not available until all nodes are upgraded"
-                    raise SqlError("0A000", what, hint=f"Upgrade every node to feature level {ADVISORY_LEVEL}.")
                 with link.request(partial(make, link)) as reply:
                     await (runner.wait_lock(reply.wait, "advisory") if waits else runner.wait(reply.wait))
                 if (given := reply.result) is not None and given.outcome != FAILED and link.is_open:

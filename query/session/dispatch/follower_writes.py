@@ -27,7 +27,7 @@ logger = logging.getLogger(__name__)
 def is_for_follower(state: SessionState, change: SmallChange) -> bool:
     """Return whether the lock manager is on another node, and `FollowerWrite` can run this write."""
     locks = state.tools.locks
-    if locks.keeper is None or not locks.may_guess or not change.has_simple_locks or change.sharded is not None:
+    if locks.keeper is None or not change.has_simple_locks or change.sharded is not None:
         return False
     return min(state.bearings.limit_s, state.bearings.lock_limit_s) == inf  # only the general path enforces timeouts
 

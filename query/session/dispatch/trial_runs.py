@@ -39,7 +39,7 @@ NEXTVAL = frozenset(map(sql_name, ("nextval_oid", "nextval_identity")))
 def is_useful(state: SessionState, prepared: PreparedStatement, transaction: Transaction, *, is_last: bool) -> bool:
     """Return whether a statement will request locks from the leader, and a trial run is short and has no effects."""
     keeper, plan, catalog = state.tools.locks.keeper, prepared.plan, transaction.catalog
-    if keeper is None or not state.tools.locks.may_guess or transaction.is_read_only or not _is_harmless(plan):
+    if keeper is None or transaction.is_read_only or not _is_harmless(plan):
         return False
     if state.is_nested or state.held is not None or transaction.bulk_insert or transaction.timing.ahead is not None:
         return False

@@ -140,6 +140,7 @@ class InstanceCopy:
         """Return statements that store the new state, and fail unless the stored one is `old`."""
         table = f"{self._schema}.copy_state"
         if old.changes:
+            # Stored records have the oldest version that fits them, and the fence compares their exact bytes.
             digest = hashlib.sha256(COPY.encode_oldest(old)).digest()
             text = f"UPDATE {table} SET state = CASE WHEN sha256(state) = $1::bytea THEN $2::bytea END"
             return [(text, (digest, written))]

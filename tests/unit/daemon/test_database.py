@@ -17,7 +17,6 @@ import pytest
 import trio
 
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
 from daemon.config.limits import NodeLimits
 from daemon.sql import database
@@ -35,11 +34,11 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.login import Client
 from query.session.accounts import NodeAccounts
 from query.store.catalog import FIRST_OBJECTS
-from query.store.entries import DEFINITIONS_LEVEL, SHARING_LEVEL, SQL, Reserve
+from query.store.entries import SQL, Reserve
 from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
-from tests.unit.consensus.test_ledger import mesh_of, soon
+from tests.unit.consensus.test_ledger import mesh_of
 
 pytestmark = pytest.mark.slow
 
@@ -94,9 +93,6 @@ async def served(
         async with mesh_of(tmp_path, 1, voters=1, state=state) as mesh, trio.open_nursery() as nursery:
             ledger = mesh.members[0].ledger
             me = mesh.members[0].node.id
-            newer = ChangeMember(me, None, None, None, None, None, None, None, feature_level=SHARING_LEVEL)
-            for entry in (newer, RaiseFeatureLevel(SHARING_LEVEL)):
-                await ledger.propose(entry, deadline=soon())
             store = ledger.state.part("sql")
             assert isinstance(store, SqlitePart)
             events: list[str] = []
@@ -138,7 +134,7 @@ async def test_what_is_agreed_on_when_the_process_is_gone_is_told_to_nobody(tmp_
         calls.end()
         line.close()
         its.close()
-        calls.begin(Propose(1, 60.0, SQL.encode(Reserve(0, 1)), DEFINITIONS_LEVEL))  # as if it had been under way
+        calls.begin(Propose(1, 60.0, SQL.encode(Reserve(0, 1))))  # as if it had been under way
         assert await node.ask("numbers") == "16385 16385"
 
 

@@ -10,8 +10,8 @@ import trio
 
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from daemon.sql.lock_tunnels import LockTunnels
-from query.channel.messages import AboutLocks, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
-from query.store.entries import GUESSES_LEVEL, TENURES_LEVEL
+from daemon.version import FEATURE_LEVEL
+from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, ReplicaRole
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, propose, soon
 
 
@@ -33,15 +33,16 @@ async def test_a_question_wakes_the_keeper_whose_answer_comes_behind_its_entries
         await follower.ledger.read_barrier(deadline=soon())
         keeping, asking = tunnels_of(leader), tunnels_of(follower)
         asker = process_at(asking, nursery)
-        assert await asker.receive() == KeeperAt(1)
+        assert [await asker.receive(), await asker.receive()] == [ReplicaRole(is_replica=True), KeeperAt(1)]
         asking.take(Passed(1, b"may I"))
         await keeping.wanted.wait()
         keeper = process_at(keeping, nursery)
+        assert await keeper.receive() == ReplicaRole(is_replica=True)
         assert [await keeper.receive(), await keeper.receive()] == [KeeperAt(0, is_leader=True), Passed(1, b"may I")]
         await propose(leader.ledger, "before")
         applied = leader.ledger.state.applied
         keeping.take(Passed(1, b"yes"))
-        assert await asker.receive() == Passed(1, b"yes")
+        assert await asker.receive() in (Passed(1, b"yes"), Passed(1, b"yes", is_current=True))
         assert follower.ledger.state.applied >= applied
         await leader.ledger.transfer_leadership(deadline=soon())
         assert Closed(1) in [await keeper.receive(), await keeper.receive()]
@@ -49,17 +50,14 @@ async def test_a_question_wakes_the_keeper_whose_answer_comes_behind_its_entries
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("level", [GUESSES_LEVEL - 1, GUESSES_LEVEL])
-async def test_replies_of_any_size_stay_in_order_and_tell_of_a_lease_only_after_the_upgrade(
-    tmp_path: Path, level: int
-) -> None:
+async def test_replies_of_any_size_stay_in_order_and_tell_of_a_lease(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 2, voters=1) as mesh, trio.open_nursery() as nursery:
         leader, follower = mesh.members
         await leader.ledger.change_membership(
             frozenset([leader.node.id]), frozenset([follower.node.id]), deadline=soon()
         )
-        newer = [ChangeMember(each.node.id, *[None] * 7, feature_level=level) for each in mesh.members]
-        for entry in (*newer, RaiseFeatureLevel(level)):
+        newer = [ChangeMember(each.node.id, *[None] * 7, feature_level=FEATURE_LEVEL) for each in mesh.members]
+        for entry in (*newer, RaiseFeatureLevel(FEATURE_LEVEL)):
             await leader.ledger.propose(entry, deadline=soon())
         await follower.ledger.read_barrier(deadline=soon())
         keeping, asking = tunnels_of(leader), tunnels_of(follower)
@@ -67,7 +65,7 @@ async def test_replies_of_any_size_stay_in_order_and_tell_of_a_lease_only_after_
         told = [await asker.receive()]
         while told[-1] != KeeperAt(1):
             told.append(await asker.receive())
-        assert (GuessesKnown(is_replica=True) in told) is (level == GUESSES_LEVEL)
+        assert ReplicaRole(is_replica=True) in told
         asking.take(Passed(1, b"may I"))
         while await keeper.receive() != Passed(1, b"may I"):
             pass
@@ -78,7 +76,7 @@ async def test_replies_of_any_size_stay_in_order_and_tell_of_a_lease_only_after_
             for size in sizes:
                 keeping.take(Passed(1, bytes(size)))
             for size in sizes:
-                assert await asker.receive() == Passed(1, bytes(size), is_current=level == GUESSES_LEVEL)
+                assert await asker.receive() == Passed(1, bytes(size), is_current=True)
                 assert follower.ledger.state.applied >= applied
         nursery.cancel_scope.cancel()
 
@@ -107,19 +105,3 @@ async def test_a_node_keeps_its_own_locks_while_the_leader_cannot_start_its_proc
         asking.take(Passed(1, b"may I"))
         assert await asker.receive() == KeeperAt(0)
         nursery.cancel_scope.cancel()
-
-
-async def test_each_process_is_told_when_all_nodes_know_of_tenures(tmp_path: Path) -> None:
-    async with mesh_of(tmp_path, 1, voters=1) as mesh:
-        tunnels = tunnels_of(leader := await mesh.wait_leader())
-        async with trio.open_nursery() as nursery:
-            told = process_at(tunnels, nursery)
-            assert await told.receive() == KeeperAt(0, is_leader=True)
-            newer = ChangeMember(leader.node.id, None, None, None, None, None, None, None, feature_level=TENURES_LEVEL)
-            for entry in (newer, RaiseFeatureLevel(TENURES_LEVEL)):
-                await leader.ledger.propose(entry, deadline=soon())
-            assert await told.receive() == TenuresKnown()
-            nursery.cancel_scope.cancel()
-        async with trio.open_nursery() as nursery:
-            assert await process_at(tunnels, nursery).receive() == TenuresKnown()
-            nursery.cancel_scope.cancel()

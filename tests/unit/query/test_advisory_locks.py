@@ -153,16 +153,6 @@ async def test_a_node_without_a_lock_manager_grants_nothing(tmp_path: Path, monk
     assert await say(session, TRY) == [(1,)]
 
 
-async def test_nothing_is_sent_before_all_nodes_are_upgraded(tmp_path: Path) -> None:
-    nodes = await three(tmp_path, is_behind=True)
-    session, sent = await nodes.at(1), len(nodes.said)
-    for text in (TRY, COUNT, "SELECT txid_current()"):
-        with pytest.raises(SqlError, match="until all nodes are upgraded"):
-            await say(session, text)
-    await do(session, "SELECT pg_advisory_unlock_all()")
-    assert len(nodes.said) == sent
-
-
 async def test_a_restart_releases_the_locks_of_rows_that_it_does_not_find_again(tmp_path: Path) -> None:
     nodes = await three(tmp_path)
     first, second = await nodes.at(1), await nodes.at(2)

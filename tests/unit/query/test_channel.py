@@ -17,7 +17,7 @@ import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.errors import DeadlineError, Kind, NoQuorumError, OutcomeUnknown, ProtocolError, RefusedError
+from mesh.errors import DeadlineError, Kind, NoQuorumError, OutcomeUnknown, ProtocolError
 from query.channel.endpoint import NodeChannel
 from query.channel.lease import Lease, new_page
 from query.channel.messages import (
@@ -35,10 +35,10 @@ from query.channel.messages import (
 from query.channel.node_access import BARRIERS_MAX, GATHERED_S, RENEWED_S, SPARE_S, NodeAccess
 from query.errors import SqlError
 from query.spill.files import Spill, SpillLimits
-from query.store.entries import BEHIND, REFUSED, SQL, TOGETHER_LEVEL, Together
+from query.store.entries import REFUSED, SQL, Together
 
 messages = st.one_of(
-    st.builds(Propose, st.integers(0, 2**40), st.floats(0, 1e6), st.binary(max_size=3000), st.integers(0, 99)),
+    st.builds(Propose, st.integers(0, 2**40), st.floats(0, 1e6), st.binary(max_size=3000), st.booleans()),
     st.builds(ReadBarrier, st.integers(0, 2**40), st.floats(0, 1e6)),
     st.builds(Answer, st.integers(0, 2**40), st.text(max_size=50)),
 )
@@ -198,20 +198,17 @@ async def test_concurrent_reads_share_a_later_barrier_without_waiting_for_earlie
 class Applying:
     """Answers as a node does whose tables refuse what begins with "no", and tells what it was asked."""
 
-    def __init__(self, level: int = TOGETHER_LEVEL) -> None:
-        self.level = level
+    def __init__(self) -> None:
         self.asked: list[tuple[bytes, ...]] = []
         self.may_answer = trio.Event()
 
     async def __call__(self, line: NodeChannel, call: Call) -> None:
         assert isinstance(call, Propose)
-        is_one = call.level < TOGETHER_LEVEL
+        is_one = b"sql.together" not in call.entry
         entries = (call.entry,) if is_one else SQL.decode(call.entry, Together).entries
         self.asked.append(entries)
         await self.may_answer.wait()
-        if call.level > self.level:
-            line.say(failure_of(call.number, RefusedError("too old", code=BEHIND)))
-        elif is_one and call.entry.startswith(b"no"):
+        if is_one and call.entry.startswith(b"no"):
             line.say(failure_of(call.number, SqlError("23505", "duplicate key")))
         else:
             line.say(
@@ -284,15 +281,6 @@ async def test_who_was_waited_for_in_vain_is_not_waited_for_again_and_again() ->
         for number in range(8):
             nursery.start_soon(write, access, 0.005 + number / 1000)
     assert sum(took) / len(took) < 1.5 * round_s, "half a round is what they wait for who is under way"
-
-
-@pytest.mark.autojump
-async def test_a_mesh_with_an_older_node_is_given_one_by_one() -> None:
-    applying = Applying(TOGETHER_LEVEL - 1)
-    told = await propose_all(applying, b"a", b"b", b"c")
-    assert told == {b"a": "b'a'", b"b": "b'b'", b"c": "b'c'"}
-    assert applying.asked[:2] == [(b"a",), (b"b", b"c")]
-    assert sorted(applying.asked[2:]) == [(b"b",), (b"c",)]
 
 
 async def test_a_lease_is_looked_up_and_renewed_while_somebody_reads_and_gone_when_it_is_taken_back(

@@ -17,7 +17,7 @@ from mesh.errors import ProtocolError
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.entries import FEATURE_LEVEL, FRAGMENTS_LEVEL, JOINED, SQL, Commit, Fragment, Stage, level_of
+from query.store.entries import JOINED, SQL, Commit, Fragment
 from query.values.texts import read_bytea
 from tests.unit.query.clients import ask, say
 from tests.unit.query.store.script import Script
@@ -101,10 +101,9 @@ async def test_definitions_have_an_end(tmp_path: Path) -> None:
             await ask_by_wire(client, ";".join(f"create table t{n} (like t including all)" for n in range(70)))
 
 
-def test_fragments_wait_for_their_level_and_count_only_if_all_are_there(script: Script) -> None:
+def test_fragments_count_only_if_all_are_there(script: Script) -> None:
     name = bytes(16)
     fragment = SQL.encode(Fragment(name, 0, JOINED.encode(Commit((), ())), is_last=False))
-    assert (level_of(fragment), level_of(SQL.encode(Stage(name, 0, ())))) == (FRAGMENTS_LEVEL, FEATURE_LEVEL)
     script.store.apply(fragment)
     with pytest.raises(ProtocolError, match="lacks its last fragment"):
         script.commit(staged=name)

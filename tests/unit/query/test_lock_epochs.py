@@ -10,11 +10,9 @@ from typing import Any
 import pytest
 import trio
 
-from query.channel.messages import TenuresKnown
 from query.errors import SqlError
 from query.locking.insert_locks import STREAM
 from query.session.session import SqlSession
-from query.store.entries import TENURES_LEVEL, level_of
 from tests.unit.query.clients import ask, say
 from tests.unit.query.test_lost_locks import CHILD, CHILDREN, DELETE, SHARE, TABLES, WITHIN_LIMIT, _anywhere
 from tests.unit.query.test_mesh_locks import ADD, READ, Nodes, do, three, waiting
@@ -147,18 +145,6 @@ async def test_nor_have_those_of_one_keeper_when_others_have_lost_their_tunnels(
         await do(await nodes.at(node), OTHER_CHILD)
     lapse(nodes, 1)  # it has nothing
     await do(holder, DELETE, "COMMIT")
-
-
-async def test_a_mesh_that_is_behind_hears_of_no_tenure(tmp_path: Path) -> None:
-    nodes = await three(tmp_path, is_behind=True)
-    await do(one := await nodes.at(1), *TABLES, CHILD, "BEGIN", READ, CHILD, "COMMIT", "BEGIN", READ)
-    assert max(map(level_of, nodes.log.entries)) < TENURES_LEVEL
-    assert "locks.tenure" not in str(nodes.said)
-    for end in nodes.ends:
-        end.take(TenuresKnown())
-    await do(await nodes.at(0), OTHER_CHILD)
-    await do(one, CHILD, "COMMIT")
-    assert level_of(nodes.log.entries[-1]) == TENURES_LEVEL
 
 
 async def test_the_first_commit_that_names_one_may_be_refused_and_a_large_one_names_it_too(tmp_path: Path) -> None:

@@ -7,9 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.errors import RefusedError
 from query.session.session import SqlSession
-from query.store.entries import BEHIND, SHARING_LEVEL, level_of
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_mesh_locks import ADD, READ, do, three, waiting
 
@@ -68,7 +66,6 @@ async def test_for_update_waits_for_a_child_that_is_on_its_way_without_a_lock(
     assert await say(other, "SELECT count(*) FROM c") == [(1,)]
 
 
-@pytest.mark.parametrize("is_behind", [False, True])
 @pytest.mark.parametrize(
     ("how", "meanwhile", "holds"),
     [
@@ -78,20 +75,11 @@ async def test_for_update_waits_for_a_child_that_is_on_its_way_without_a_lock(
         ("KEY SHARE", DELETE, False),
     ],
 )
-async def test_a_shared_row_whose_lock_has_lapsed_is_looked_at_in_meshes_of_any_level(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str, meanwhile: str, holds: bool, is_behind: bool
+async def test_a_shared_row_whose_lock_has_lapsed_is_looked_at_at_commit(
+    tmp_path: Path, how: str, meanwhile: str, holds: bool
 ) -> None:
     nodes = await three(tmp_path)
     one, other = await nodes.at(1), await nodes.at(0)
-    propose, levels = one.state.tools.access.propose, []
-
-    async def by_level(entry: bytes, *, deadline: float, takes_long: bool = False) -> str:
-        levels.append(level_of(entry) if takes_long else 0)
-        if is_behind and levels[-1] == SHARING_LEVEL:
-            raise RefusedError("some nodes are too old", code=BEHIND)
-        return await propose(entry, deadline=deadline, takes_long=takes_long)
-
-    monkeypatch.setattr(one.state.tools.access, "propose", by_level)
     await do(one, "BEGIN", f"SELECT FROM t WHERE id <> 2 FOR {how}", ADD + "3")
     nodes.cut_off(1)
     await do(other, meanwhile)
@@ -99,5 +87,4 @@ async def test_a_shared_row_whose_lock_has_lapsed_is_looked_at_in_meshes_of_any_
         await do(one, "COMMIT")
     else:
         assert await refusal(one, "COMMIT") == "40001"
-    assert levels == [SHARING_LEVEL, 0][: 1 + is_behind]
     assert await say(other, "SELECT n FROM t WHERE id = 3") == [(30 + holds,)]

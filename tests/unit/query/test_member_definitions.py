@@ -7,17 +7,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.catalog.definitions import CATALOG, NEWER_KIND, EnumType
+from query.catalog.definitions import CATALOG
 from query.defining.enums import LABELS_MAX
 from query.errors import POSTGRES_HINT, SqlError
 from query.parse.statement import split
 from query.session.session import SqlSession
 from query.store.catalog import FIRST_OBJECTS
-from query.store.entries import ROUTINES_LEVEL, SQL, Commit, ObjectChange, level_of
 from tests.unit.query.clients import refusal, say, sessions_at
 from tests.unit.query.test_racing_definitions import waits
-
-OLD_KINDS = {"database", "instance", "role", "schema", "table", "sharded-table", "index", "view", "sequence"}
 
 TOTALS = """CREATE TABLE t (a int); INSERT INTO t VALUES (1);
     CREATE MATERIALIZED VIEW m AS SELECT sum(a) AS total FROM t; CREATE UNIQUE INDEX ON m (total)"""
@@ -29,15 +26,6 @@ TRIGGER = "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()
 async def run(session: SqlSession, script: str) -> None:
     for text in split(script):
         await say(session, text)
-
-
-def test_only_new_records_need_the_new_level() -> None:
-    for kind in CATALOG.kinds():
-        header = bytes([0x93, 0xA0 + len(kind)]) + kind.encode()
-        assert bool(NEWER_KIND.match(header)) == (kind.removeprefix("catalog.") not in OLD_KINDS), kind
-    old = tuple(ObjectChange(each.oid, 0, CATALOG.encode(each)) for each in FIRST_OBJECTS)
-    new = ObjectChange(1, 0, CATALOG.encode(EnumType(1, 2, "mood", 3, 4, ())))
-    assert level_of(SQL.encode(Commit(old, ()))) < level_of(SQL.encode(Commit((*old, new), ()))) == ROUTINES_LEVEL
 
 
 async def test_unsupported_definitions_are_refused_by_name(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.channel.messages import AdvisoryLocksKnown, Closed, GuessesKnown, KeeperAt, Passed, TenuresKnown
+from query.channel.messages import Closed, KeeperAt, Passed, ReplicaRole
 from query.errors import SqlError
 from query.execution.concurrency.holders import Holder
 from query.execution.concurrency.locks import UPDATE, RowLocks
@@ -99,12 +99,10 @@ class Nodes:
             self.link(node)
 
 
-async def three(folder: Path, *, is_behind: bool = False) -> Nodes:
+async def three(folder: Path) -> Nodes:
     made = Nodes(folder)
-    for end in () if is_behind else made.ends:
-        end.take(TenuresKnown())
-        end.take(AdvisoryLocksKnown())
-        end.take(GuessesKnown(is_replica=True))
+    for end in made.ends:
+        end.take(ReplicaRole(is_replica=True))
     trio.lowlevel.spawn_system_task(made.carry)
     table = "CREATE TABLE t (id int PRIMARY KEY, n int)"
     await do(await made.at(0), table, "INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")

@@ -2,11 +2,10 @@
 
 import pytest
 
-from query.catalog.definitions import BACKEND, CATALOG, MANAGED, Instance
+from query.catalog.definitions import BACKEND, MANAGED, Instance
 from query.catalog.privileges import may
 from query.errors import SqlError
 from query.store.catalog import OWNER
-from query.store.entries import DEFINITIONS_LEVEL, READERS_LEVEL, SQL, Commit, ObjectChange, level_of
 from tests.unit.query.defining.definer import Definer
 
 
@@ -46,10 +45,3 @@ def test_a_role_cannot_have_both_privileges(definer, privileges):
 def test_the_grant_warns_if_a_group_lets_the_role_write(definer):
     definer.run("grant connect on database shop to staff; grant select on database shop to ann")
     assert [(each.severity, "can still write" in each.text) for each in definer.notices] == [("WARNING", True)]
-
-
-@pytest.mark.parametrize(("privilege", "level"), [("select", READERS_LEVEL), ("connect", DEFINITIONS_LEVEL)])
-def test_only_this_grant_needs_the_new_level(definer, privilege, level):
-    plan = definer.run(f"grant {privilege} on database shop to ann")
-    changes = tuple(ObjectChange(oid, 1, CATALOG.encode(made)) for oid, made in plan.changes)
-    assert level_of(SQL.encode(Commit(changes, ()))) == level

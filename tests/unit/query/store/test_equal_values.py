@@ -9,7 +9,6 @@ import msgpack
 
 from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import CATALOG, Column, Key, Table
-from query.store.entries import DEFINITIONS_LEVEL, FEATURE_LEVEL, SQL, Commit, ObjectChange, level_of
 from query.store.equal_values import canonical
 from query.store.physical import create_table, indexes_of
 from query.store.standalone import KEY
@@ -41,8 +40,3 @@ def test_a_table_of_the_first_version_has_the_indexes_that_it_had() -> None:
         msgpack.packb(["catalog.table", 1, [20000, 2200, "t", 10, [column], [key], [], [], [], ""]]), Table
     )
     assert indexes_of(old) == {"k20001": "CREATE UNIQUE INDEX k20001 ON t20000 (c1)"}
-
-
-def test_definitions_wait_until_all_nodes_can_read_them_and_rows_do_not() -> None:
-    assert level_of(SQL.encode(Commit((ObjectChange(TABLE.oid, 0, CATALOG.encode(TABLE)),), ()))) == DEFINITIONS_LEVEL
-    assert level_of(SQL.encode(Commit((), ()))) == FEATURE_LEVEL

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -15,9 +14,9 @@ from consensus.fsm.parts import StoredPart
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_state import LedgerState
-from mesh.errors import FreecloudError, RefusedError
+from mesh.errors import FreecloudError
 from query.catalog.definitions import CATALOG, Key
-from query.store.entries import FEATURE_LEVEL, PART, SQL, Commit, ObjectChange, TableChanges
+from query.store.entries import PART, SQL, Commit, ObjectChange, TableChanges
 from query.store.proposing import propose
 from query.store.tables import StoreTables, open_store
 from query.types import INT4
@@ -123,17 +122,10 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
         assert list(told) == [1]
 
 
-async def test_a_mesh_with_an_older_node_has_no_tables(tmp_path: Path) -> None:
-    """That one would stop at the first entry about them."""
+async def test_the_store_has_no_file_before_its_first_entry(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 1, voters=1, state=with_store) as mesh:
         (alone,) = mesh.members
-        entry = SQL.encode(Commit((), ()))
         applied = alone.ledger.state.applied
-        with pytest.raises(RefusedError, match="too old for SQL tables"):
-            await propose(alone.ledger, entry, deadline=soon())
-        assert alone.ledger.state.applied == applied
         assert not store_of(alone).applied
-        assert not list((alone.home / "parts").glob("*.state")), "nobody has tables, and there is no file"
-        facts = alone.ledger.state._facts
-        facts.mesh = replace(facts.founded, feature_level=FEATURE_LEVEL)
-        assert (await propose(alone.ledger, entry, deadline=soon())).index > applied
+        assert not list((alone.home / "parts").glob("*.state"))
+        assert (await propose(alone.ledger, SQL.encode(Commit((), ())), deadline=soon())).index > applied

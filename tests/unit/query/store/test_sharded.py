@@ -18,10 +18,9 @@ from query.shards import snapshot
 from query.shards.keys import key_bytes, named_shard, shard_function
 from query.shards.messages import ROW_BYTES_MAX
 from query.shards.snapshot import MORE_TO_TRIM, buffer_size, converted_bytes, has_shards, read_map, read_table
-from query.shards.transitions import Advance, Assign, Forget, Pin
+from query.shards.transitions import Advance
 from query.store.entries import (
     REFUSED,
-    SHARDS_LEVEL,
     SQL,
     Commit,
     RowsSeen,
@@ -30,7 +29,6 @@ from query.store.entries import (
     TableChanges,
     TableRead,
     Together,
-    level_of,
 )
 from query.store.refusals import is_buffer_full
 from query.store.sharded import trimming
@@ -321,11 +319,6 @@ def test_a_store_without_sharded_tables_keeps_its_tables(tmp_path: Path) -> None
     script.commit(script.insert(WHOLE, (2, "still whole")))
     assert not has_shards(script.reader)
     script.store.close()
-
-
-@pytest.mark.parametrize("entry", [Advance(0, 0, ()), Assign(0, ()), Pin("eu", ()), Forget(0, ())])
-def test_entries_for_the_map_need_the_level_of_shards(entry: object) -> None:
-    assert level_of(SQL.encode(entry)) == SHARDS_LEVEL
 
 
 def test_the_store_imports_shards_with_their_first_entry(tmp_path: Path) -> None:

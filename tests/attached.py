@@ -1,4 +1,4 @@
-"""Attaches instances to a store without a mesh (`query.store.standalone`), for tests."""
+"""Attaches instances to a store without a mesh (`tests.standalone_store`), for tests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from query.store.catalog import OWNER
 from query.store.entries import SQL, Reserve
 
 if TYPE_CHECKING:
-    from query.store.standalone import StandaloneStore
+    from tests.standalone_store import StandaloneStore
 
 
 def attach(alone: StandaloneStore, name: str, url: str, size: int = 0) -> Instance:

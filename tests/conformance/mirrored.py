@@ -33,9 +33,9 @@ from query.parse import tree
 from query.parse.statement import parse
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
 from query.store.numerics import key_of, scale_of, scaled
-from query.store.standalone import StandaloneStore
 from query.types import NUMERIC, RECORD, Value
 from query.values.codecs import codec_of
+from tests.standalone_store import StandaloneStore
 
 DATABASE, PUBLIC_SCHEMA, OWNER = "freecloud", 2200, 10
 """Of a new store."""

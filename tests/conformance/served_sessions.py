@@ -11,9 +11,9 @@ import trio
 from query.pgwire.login import Client
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.shards.holding.in_process import InProcessHolders
 from query.store.maintenance import StoreMaintenance
-from query.store.standalone import StandaloneStore
+from tests.in_process_holders import InProcessHolders
+from tests.standalone_store import StandaloneStore
 
 PORT = 6754
 

@@ -14,9 +14,9 @@ from query.parse.statement import split
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.catalog import DATABASE, OWNER
-from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
 from tests.postgres import Postgres
+from tests.standalone_store import StandaloneStore
 from tests.tiers import sized
 from tests.unit.query.draining import STRATEGIES, shard_all
 

@@ -20,11 +20,11 @@ from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
 from query.shards.snapshot import buffer_size
 from query.store.maintenance import StoreMaintenance
-from query.store.standalone import StandaloneStore
 from tests.conformance import data_sets
 from tests.conformance.clients import suites
 from tests.conformance.served_sessions import DATABASE, PORT, USER, Trusting
 from tests.conformance.test_queries import TPCH_GENERATOR, outside
+from tests.standalone_store import StandaloneStore
 
 Client = psycopg.Connection[Any]
 Answers = dict[str, list[Any]]

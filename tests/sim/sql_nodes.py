@@ -19,8 +19,8 @@ from query.channel.node_access import RENEWED_S
 from query.locking.tunnels import TunnelEnds
 from query.session.sessions import Sessions
 from query.store.entries import PART
-from query.store.standalone import StandaloneStore
 from tests.sim.identities import node_id
+from tests.standalone_store import StandaloneStore
 
 STEP_S = 0.001
 

@@ -13,8 +13,8 @@ from query.functions import all as functions
 from query.resolution.tables import table
 from query.resolution.types import all_types
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
+from tests.standalone_store import StandaloneStore
 
 REFUSED = "0A000"
 

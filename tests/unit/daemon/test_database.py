@@ -35,9 +35,9 @@ from query.pgwire.login import Client
 from query.session.accounts import NodeAccounts
 from query.store.catalog import FIRST_OBJECTS
 from query.store.entries import SQL, Reserve
-from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
+from tests.standalone_store import StandaloneStore
 from tests.unit.consensus.test_ledger import mesh_of
 
 pytestmark = pytest.mark.slow

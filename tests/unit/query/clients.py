@@ -15,8 +15,8 @@ from query.pgwire.replies import sqlstate_of
 from query.prepared import Prepared, Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.types import Value
+from tests.standalone_store import StandaloneStore
 
 
 async def sessions_at(folder: Path, *nodes: int) -> list[SqlSession]:

@@ -15,8 +15,8 @@ from query.session.sessions import Sessions
 from query.shards.messages import Scan
 from query.shards.pushdown.messages import RunFragment
 from query.shards.reading import routing
-from query.store.standalone import StandaloneStore
 from query.types import Value
+from tests.standalone_store import StandaloneStore
 
 Outcome = tuple[list[tuple[int, int]], list[Row]] | str
 """The types and rows of a result, or an SQLSTATE."""

@@ -15,9 +15,9 @@ import apsw
 import trio
 
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown
-from query.shards.holding.in_process import InProcessHolders
 from query.shards.open_transactions import OpenTransactions
-from query.store.standalone import KEY, StandaloneStore
+from tests.in_process_holders import InProcessHolders
+from tests.standalone_store import KEY, StandaloneStore
 
 STEPS_MAX = 4
 """That others may take before a call goes on."""

@@ -10,7 +10,7 @@ from query.errors import SqlError
 from query.execution.uncommitted.overlay import IN_VAIN_MAX
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say, sessions_at
 
 

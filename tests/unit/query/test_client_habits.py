@@ -12,8 +12,8 @@ from query.errors import SqlError
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.types import Value
+from tests.standalone_store import StandaloneStore
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ from query.pgwire.client_protocol import TextRows
 from query.pgwire.server import PgServer
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say
 from tests.unit.query.test_channel import calling
 from tests.unit.query.test_pipelines import Everybody, pieces

@@ -12,8 +12,8 @@ from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import AT_HOME, CATALOG, Distribution, Table
 from query.session.sessions import Sessions
 from query.store.entries import SQL, Commit, ObjectChange
-from query.store.standalone import StandaloneStore
 from query.values.array_form import listed
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 

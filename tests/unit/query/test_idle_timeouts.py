@@ -13,7 +13,7 @@ from query.pgwire.client import PgClient
 from query.pgwire.limits import DEFAULT_LIMITS
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.test_pipelines import Everybody
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 TABLE = """create table people (id int primary key, name varchar(50) unique, born date, weight numeric(5, 2),
     town int, kind varchar(9))"""

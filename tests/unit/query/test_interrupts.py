@@ -18,7 +18,7 @@ from query.errors import SqlError
 from query.execution.reading.system_tables import SystemTable
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say
 
 SCHEMA = (

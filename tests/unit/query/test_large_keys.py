@@ -11,7 +11,7 @@ from query.errors import SqlError
 from query.session.ddl import definitions
 from query.session.session import SqlSession
 from query.store.maintenance import StoreMaintenance
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say, sessions_at
 
 ROWS = 20_000

@@ -8,7 +8,7 @@ import pytest
 
 from query.errors import SqlError
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 LARGE = [
     ("54001", "SELECT " + "(" * 5_000 + "1" + ")" * 5_000),

@@ -12,8 +12,8 @@ from query.catalog.catalog import Catalog, ConstraintLookup
 from query.catalog.definitions import ForeignKey
 from query.execution.sequence import cache
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.types import INT4
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say
 from tests.unit.query.store.script import table_of
 

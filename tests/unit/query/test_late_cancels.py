@@ -10,7 +10,7 @@ from query.execution.planning.plans import SHORT_TEXT
 from query.execution.reading.portals import FIRST_ROWS
 from query.session.session import SqlSession
 from query.store.entries import SQL, Commit
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say, sessions_at
 from tests.unit.query.in_process_worker import hand_over_all
 

@@ -20,7 +20,7 @@ from query.pgwire.client_protocol import TextRows
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.test_pipelines import Everybody
 
 TIMEOUT = "idle_in_transaction_session_timeout"

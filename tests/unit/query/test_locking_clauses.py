@@ -11,7 +11,7 @@ import trio.testing
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 async def ask(session: SqlSession, text: str) -> list[tuple[object, ...]]:

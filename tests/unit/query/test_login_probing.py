@@ -21,7 +21,7 @@ from query.pgwire.protocol import ServerProtocol
 from query.pgwire.scram import NONCE_BYTES
 from query.session.accounts import NodeAccounts
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.pgwire.test_conversation import MemoryLine
 
 SECRETS = Secrets(b"of this server", bytes(NONCE_BYTES))

@@ -23,7 +23,7 @@ from query.execution.runner import NeedsWorker, Runner
 from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 LONG = "select regexp_count(repeat('a', 60000000), 'a')"
 """Many minutes in one call."""

@@ -12,7 +12,7 @@ from query.parse.reader import DEPTH_MAX
 from query.parse.statement import Statements, parse
 from query.parse.tokens import Token, tokens_of
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 async def test_others_are_answered_while_a_long_statement_is_understood(tmp_path: Path) -> None:

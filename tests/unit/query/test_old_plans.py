@@ -12,10 +12,10 @@ from query.errors import SqlError
 from query.execution.planning.plans import PLAN_TEXT_MAX
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.types import TIMESTAMP
 from query.values.codecs import codec_of
 from query.worker.client import Statement
+from tests.standalone_store import StandaloneStore
 from tests.unit.query import clients
 from tests.unit.query.in_process_worker import hand_over_all
 

@@ -15,8 +15,8 @@ from query.context import interrupts
 from query.execution.uncommitted.changed_rows import ChangedRow
 from query.execution.uncommitted.overlay import IN_VAIN_MAX, Overlay
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
-from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT, Value
+from tests.standalone_store import StandaloneStore
 
 COLUMNS = Column(1, "id", INT4), Column(2, "name", TEXT)
 TABLE = Table(20000, 2200, "t", 10, COLUMNS, (Key(20001, "t_pkey", (1,), True),))

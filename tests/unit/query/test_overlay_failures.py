@@ -15,7 +15,7 @@ from query.catalog.definitions import Table
 from query.execution.uncommitted.changed_rows import ChangedRow
 from query.execution.uncommitted.overlay import IN_VAIN_MAX, Overlay
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.test_client_habits import ask
 
 

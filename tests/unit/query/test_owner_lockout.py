@@ -8,7 +8,7 @@ import pytest
 
 from query.errors import SqlError
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.test_client_habits import ask, begun
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from query.pgwire.scram import make_verifier, read_verifier
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 async def kept(session: SqlSession, password: str) -> str:

@@ -12,7 +12,7 @@ from query.pgwire.client_protocol import TextRows
 from query.pgwire.login import Client
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 class Everybody:

@@ -16,8 +16,8 @@ from query.errors import SqlError
 from query.execution.connection import Connection
 from query.parse import tree
 from query.parse.statement import parse
-from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
+from tests.standalone_store import StandaloneStore
 
 Ask = Callable[[str], str]
 

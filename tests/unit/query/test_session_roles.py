@@ -9,7 +9,7 @@ import pytest
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.forbidden import BELOW, MADE, MAY, REFUSALS, WAYS, each_of
 
 

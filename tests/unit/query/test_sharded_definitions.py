@@ -16,7 +16,7 @@ from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.shards.snapshot import buffer_size
 from query.store.entries import SQL, Commit
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 SETUP = """\

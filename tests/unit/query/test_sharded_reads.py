@@ -18,7 +18,7 @@ from query.session.sessions import Sessions
 from query.shards.keys import key_bytes
 from query.shards.messages import Scan, Unusable
 from query.shards.reading import copies, routing, scanning, tables
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 ROWS = 2000

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say
 
 ROWS, ROW_BYTES = 500, 1000

@@ -17,7 +17,7 @@ from query.session.sessions import Sessions
 from query.shards import snapshot
 from query.shards.reading import routing
 from query.shards.writing import full_buffer
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.tiers import sized
 from tests.unit.query.clients import ask, refusal, say
 from tests.unit.query.in_process_worker import hand_over_all

@@ -13,8 +13,8 @@ from query.execution.planning.plans import PreparedStatement
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
 from query.types import Value
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 MEASURED = (

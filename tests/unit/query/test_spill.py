@@ -24,8 +24,8 @@ from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.spill.connections import Connections
 from query.spill.files import BLOCK_BYTES, MIB, SEALED_BYTES, Spill, SpillFile, SpillLimits
-from query.store.standalone import StandaloneStore
 from tests.e2e.cluster import wait_until
+from tests.standalone_store import StandaloneStore
 from tests.unit.daemon.test_database import served
 from tests.unit.query.clients import refusal, say
 

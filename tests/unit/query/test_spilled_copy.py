@@ -13,7 +13,7 @@ from query.execution.writing import constraints
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.spill.files import MIB, SpillLimits
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.in_process_worker import hand_over_all
 from tests.unit.query.test_spill import unnamed

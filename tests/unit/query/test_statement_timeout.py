@@ -12,7 +12,7 @@ from query.errors import SqlError
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 LONG = "select count(*) from generate_series(1, 100000) a, generate_series(1, 100000) b"
 

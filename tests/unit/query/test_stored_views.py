@@ -15,7 +15,7 @@ from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.catalog import DATABASE, OWNER
 from query.store.entries import SQL, Commit, ObjectChange
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 async def rows_of(session: SqlSession, text: str) -> list[object]:

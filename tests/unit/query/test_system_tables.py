@@ -20,10 +20,10 @@ from query.session.services.function_services import FunctionServices
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.catalog import DATABASE, OWNER
-from query.store.standalone import StandaloneStore
 from query.system.all import find
 from query.system.library import seen_at
 from query.system.names import parts_of, qualified
+from tests.standalone_store import StandaloneStore
 
 SHOP = Path(__file__).parents[2] / "conformance" / "shop.sql"
 

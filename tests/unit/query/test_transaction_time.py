@@ -8,7 +8,7 @@ import pytest
 
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 
 
 async def ask(session: SqlSession, text: str) -> object:

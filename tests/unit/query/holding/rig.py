@@ -22,7 +22,7 @@ from query.shards.messages import Comparison, Page, Poll, Report, Scan, Unusable
 from query.shards.snapshot import buffer_size, read_table
 from query.store import equal_values
 from query.store.columns import compared
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.clients import say
 
 ALL = range(1024)

@@ -12,8 +12,8 @@ from mesh.errors import FreecloudError
 from query.catalog.definitions import CATALOG, Column, Object, Table
 from query.errors import SqlError
 from query.store.entries import SQL, Commit, ObjectChange, Stage, TableChanges, TableRead
-from query.store.standalone import StandaloneStore
 from query.types import Value
+from tests.standalone_store import StandaloneStore
 
 
 class Script:

@@ -11,9 +11,9 @@ from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import CATALOG, Column, Key, Table
 from query.store.equal_values import canonical
 from query.store.physical import create_table, indexes_of
-from query.store.standalone import KEY
 from query.store.tables import STORE_TABLES
 from query.types import JSONB
+from tests.standalone_store import KEY
 
 TABLE = Table(20000, 2200, "t", 10, (Column(1, "j", JSONB),), (Key(20001, "t_pkey", (1,), True),))
 

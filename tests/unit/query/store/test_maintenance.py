@@ -14,8 +14,8 @@ from query.catalog.definitions import Index, IndexPart, Key, Object, Table
 from query.errors import SqlError
 from query.store.index_backfill import LARGE_ROWS
 from query.store.maintenance import StoreMaintenance
-from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.store.script import Script, table_of, words
 
 PEOPLE = table_of(20000, "people", ("id", INT4), ("name", TEXT), keys=(Key(20001, "k", (1,), primary=True),))

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from query.catalog.definitions import Key
-from query.store.standalone import KEY
 from query.types import INT4
+from tests.standalone_store import KEY
 from tests.unit.query.store.script import Script, table_of
 
 ACCOUNTS = table_of(20000, "accounts", ("id", INT4), ("balance", INT4), keys=(Key(20001, "k", (1,), primary=True),))

@@ -20,9 +20,9 @@ from query.store import deferred_drops, duplicates, maintenance
 from query.store.index_backfill import FIRST
 from query.store.maintenance import StoreMaintenance
 from query.store.references import ALL, References
-from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables
 from query.types import INT4, NUMERIC, TEXT
+from tests.standalone_store import StandaloneStore
 from tests.unit.query.store.script import Script, table_of
 from tests.unit.query.store.test_maintenance import check_whole, fill, tables
 

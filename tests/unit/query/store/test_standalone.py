@@ -10,8 +10,8 @@ import pytest
 from query.catalog.definitions import CATALOG, Column, Key, Table
 from query.errors import SqlError
 from query.store.entries import SQL, Commit, ObjectChange, Reserve, TableChanges
-from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT
+from tests.standalone_store import StandaloneStore
 
 
 async def test_what_was_proposed_is_read_by_the_next_statement(tmp_path: Path) -> None:

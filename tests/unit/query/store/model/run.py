@@ -34,7 +34,7 @@ from query.shards.transitions import Advance, Assign, Assignment
 from query.store.catalog import FIRST_ENTRY
 from query.store.entries import SQL
 from query.store.sharded import trimming
-from query.store.standalone import StandaloneStore
+from tests.standalone_store import StandaloneStore
 from tests.tools.store_model import StoreModel
 from tests.unit.query.store.model.transactions import (
     DEFINITIONS,

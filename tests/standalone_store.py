@@ -1,4 +1,4 @@
-"""A standalone SQL store without Raft, which applies entries immediately and in order. For tests and experiments."""
+"""A standalone SQL store without Raft, which applies entries immediately and in order."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import apsw
 import trio
@@ -28,9 +27,7 @@ from query.store.catalog import FIRST_ENTRY
 from query.store.entries import PART
 from query.store.refusals import sql_error
 from query.store.tables import STORE_TABLES, StoreTables
-
-if TYPE_CHECKING:
-    from query.shards.holding.in_process import InProcessHolders
+from tests.in_process_holders import InProcessHolders
 
 KEY = bytes(KEY_BYTES)
 """An all-zero encryption key. A standalone store is not meant for secret data."""
@@ -63,8 +60,6 @@ class StandaloneStore:
 
     @property
     def holders(self) -> InProcessHolders:
-        from query.shards.holding.in_process import InProcessHolders
-
         with self._holders_lock:
             if self._holders is None:
                 self._holders = InProcessHolders(self, self.apply, self._folder / "shards", KEY, self._holder_count)

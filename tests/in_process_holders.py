@@ -1,4 +1,4 @@
-"""Simulate several shard-storing nodes in one process, for a database without a cluster (`query.store.standalone`).
+"""Simulate several shard-storing nodes in one process, for a database without a cluster (`tests.standalone_store`).
 
 Each runs the real storage code on its own file. Only the transport and the leader's shard placement are simplified.
 """

@@ -20,7 +20,7 @@ from hypothesis import HealthCheck, settings
 from xdist.remote import Producer
 
 from mesh.loop import clock
-from tests import schedule, tiers, virtual_clock
+from tests import descriptors, schedule, tiers, virtual_clock
 from tests.basic_programs import only_basic_programs
 from tests.e2e.cluster import TASK_FAILURES, TIMING
 from tests.e2e.isolation import can_be_apart, move_apart
@@ -153,6 +153,20 @@ def _earlier_objects_set_aside() -> None:
     """To look for garbage among those of all tests stops a process for so long that a leader within it steps down."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="module")
+def _leak_check(_earlier_objects_set_aside: None) -> descriptors.LeakCheck:
+    return descriptors.LeakCheck()
+
+
+@pytest.fixture(autouse=True)
+def _descriptors_closed(request: pytest.FixtureRequest, _leak_check: descriptors.LeakCheck) -> Iterator[None]:
+    """Close the SQL stores that a test created, and fail a test of `make test` if its file leaks descriptors."""
+    with descriptors.closing_registered():
+        yield
+    if tiers.tier_of(request.node) == "test" and (leaked := _leak_check.leaked()):
+        pytest.fail(leaked, pytrace=False)
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> schedule.GroupScheduling:

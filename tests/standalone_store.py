@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from weakref import WeakSet
 
 import apsw
 import trio
@@ -27,6 +28,7 @@ from query.store.catalog import FIRST_ENTRY
 from query.store.entries import PART
 from query.store.refusals import sql_error
 from query.store.tables import STORE_TABLES, StoreTables
+from tests.descriptors import close_after_test
 from tests.in_process_holders import InProcessHolders
 
 KEY = bytes(KEY_BYTES)
@@ -37,6 +39,7 @@ class StandaloneStore:
     """A SQL store in a local folder, without Raft. It implements `query.access.Access` for tests.
 
     A malformed entry raises its original exception instead of being refused, so that tests expose the proposer's bug.
+    A store that a test creates is closed when that test ends.
 
     Args:
         holders: The number of nodes that hold shards. They run in this process, and rows reach them by `drain`.
@@ -57,6 +60,8 @@ class StandaloneStore:
         self._folder, self._holder_count = folder, holders
         self._holders: InProcessHolders | None = None
         self._holders_lock = threading.Lock()
+        self._opened: WeakSet[apsw.Connection] = WeakSet()
+        close_after_test(self.close)
 
     @property
     def holders(self) -> InProcessHolders:
@@ -83,7 +88,9 @@ class StandaloneStore:
         self.holders.start(holder)
 
     def connect(self) -> apsw.Connection:
-        return self._connections.connect()
+        connection = self._connections.connect()
+        self._opened.add(connection)
+        return connection
 
     def is_newest(self) -> bool:
         """Return True: without other replicas, this store is always up to date."""
@@ -138,11 +145,13 @@ class StandaloneStore:
                 return self.part.run(entry, context)
 
     def close(self) -> None:
-        """Close the store's file and the in-process shard nodes."""
+        """Close the store's file, the in-process shard nodes, and the connections that sessions still have."""
         with self._holders_lock:
             holders, self._holders = self._holders, None
         if holders is not None:
             holders.close()
+        for connection in list(self._opened):
+            connection.close(force=True)
         self.part.close_file()
 
 

@@ -16,6 +16,7 @@ import trio
 
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown
 from query.shards.open_transactions import OpenTransactions
+from tests.descriptors import close_after_test
 from tests.in_process_holders import InProcessHolders
 from tests.standalone_store import KEY, StandaloneStore
 
@@ -88,6 +89,7 @@ class Replica:
         first = self.first
         if first._holders is None:
             first._holders = InProcessHolders(first, first._lead, first._folder / "shards", KEY, self._log.holder_count)
+            close_after_test(first._holders.close)
         return first._holders
 
     def _lead(self, entry: bytes) -> str:

@@ -88,7 +88,7 @@ async def test_what_is_written_while_an_index_is_filled_is_in_it(script: Script)
 
 async def test_an_index_goes_on_being_filled_after_a_restart(script: Script, tmp_path: Path) -> None:
     script.put(BY_NAME)
-    script.store.close()
+    script.store.part.close_file()
     script.commit(script.delete(PEOPLE, 3))
     await fill(script)
     check_whole(script, "i20020")

@@ -10,6 +10,10 @@ DIGITS_MAX = 15
 _SIZE = re.compile(r"(?P<whole>[0-9]+)(?P<fraction>\.[0-9]+)?\s*(?P<unit>[A-Za-z]*)")
 _UNIT = re.compile(r"(?:(?P<prefix>[kmgt])(?P<binary>i)?)?b?")
 _POWERS = {None: 0, "k": 1, "m": 2, "g": 3, "t": 4}
+_UNITS = (
+    ("Ti", 1 << 40), ("T", 10**12), ("Gi", 1 << 30), ("G", 10**9), ("Mi", 1 << 20), ("M", 10**6), ("Ki", 1 << 10),
+    ("K", 10**3), ("B", 1),
+)  # fmt: skip
 
 
 def parse_size(text: str) -> int:
@@ -36,6 +40,13 @@ def parse_size(text: str) -> int:
     if factor == 1:
         raise ValueError("a size in bytes must be a whole number; add a unit, as in 1.5GB")
     return int(float(found["whole"] + found["fraction"]) * factor)
+
+
+def manifest_size(size_bytes: int) -> str:
+    """Write a size exactly, as app.yaml gives it: 128Mi, 500M."""
+    if size_bytes == 0:
+        return "0B"
+    return next(f"{size_bytes // factor}{unit}" for unit, factor in _UNITS if size_bytes % factor == 0)
 
 
 def format_decimal_size(size: float) -> str:

@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 
 from cli import output
 from cli.options import about, client_of
+from daemon.base.sizes import format_size
 from daemon.client import segment
 from mesh.errors import FailedError, UsageError
 
@@ -29,8 +30,6 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    from cli.volumes.listing import size_text
-
     source, destination = _remote(options.source), _remote(options.destination)
     if source is not None and destination is None and options.destination:
         copied = _download(options, *source)
@@ -42,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
     if copied is not None and options.json:
         output.result(copied)
     elif copied is not None:
-        amount = f"{output.count(copied['files'], 'file')} ({size_text(copied['size_bytes'])})"
+        amount = f"{output.count(copied['files'], 'file')} ({format_size(copied['size_bytes'])})"
         output.line(f"copied {amount} to {copied['replica'] or options.destination}")
         for warning in copied["warnings"]:
             output.warn(warning)

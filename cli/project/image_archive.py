@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from cli import output
-from cli.volumes.listing import size_text
+from daemon.base.sizes import format_size
 from daemon.client import Client
 from mesh.errors import UsageError
 from mesh.tar_files import BoundedHeader, PortableTarFile
@@ -97,9 +97,9 @@ def upload_archive(client: Client, archive: Archive) -> list[str]:
 
     def show(sent: int) -> None:
         if sent >= total:
-            progress.show(f"uploaded {archive.name} ({size_text(total)}); storing its layers")
+            progress.show(f"uploaded {archive.name} ({format_size(total)}); storing its layers")
         else:
-            progress.show(f"uploading {archive.name}: {size_text(sent - sent % step)} of {size_text(total)}")
+            progress.show(f"uploading {archive.name}: {format_size(sent - sent % step)} of {format_size(total)}")
 
     try:
         stored = client.send_file("POST", "/v1/images/archive", archive.content, timeout=UPLOAD_S, on_sent=show)

@@ -9,16 +9,10 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.options import client_of
 from cli.volumes.names import path_of, whole_app
+from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
     from daemon.documents.volumes import Volume, Volumes, VolumeSnapshots
-
-
-def size_text(size_bytes: int) -> str:
-    for unit, shift in (("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)):
-        if size_bytes >= 1 << shift:
-            return f"{round(size_bytes / (1 << shift), 1):g}{unit}"
-    return f"{size_bytes}B"
 
 
 def list_volumes(options: argparse.Namespace) -> int:
@@ -41,7 +35,7 @@ def print_volumes(volumes: Sequence[Volume]) -> None:
         [
             f"{volume['app']}/{volume['name']}",
             volume["node"] or "-",
-            size_text(volume["used_bytes"]) + (f" of {size_text(size)}" if (size := volume["size_bytes"]) else ""),
+            format_size(volume["used_bytes"]) + (f" of {format_size(size)}" if (size := volume["size_bytes"]) else ""),
             str(volume["snapshot"] or "-"),
             "never" if volume["saved_age_s"] is None else f"{output.age(volume['saved_age_s'])} ago",
             volume["state"].replace("-", " ") + (f" ({volume['detail']})" if volume["detail"] else ""),
@@ -67,7 +61,7 @@ def list_snapshots(options: argparse.Namespace) -> int:
             str(snapshot["number"]),
             snapshot["created_at"],
             "before " * (snapshot["reason"] in ("deploy", "restore")) + snapshot["reason"],
-            ", ".join(f"{part['name']} ({size_text(part['size_bytes'])})" for part in snapshot["volumes"]),
+            ", ".join(f"{part['name']} ({format_size(part['size_bytes'])})" for part in snapshot["volumes"]),
         ]
         for snapshot in answer["snapshots"]
     ]

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from cli import confirmation, output
 from cli.options import client_of
-from cli.volumes.listing import size_text
 from cli.volumes.names import path_of, split_name, whole_app
+from daemon.base.sizes import format_size
 from mesh.errors import FailedError, RefusedError, UsageError
 
 if TYPE_CHECKING:
@@ -127,7 +127,10 @@ def remove(options: argparse.Namespace) -> int:
 def _removed(answer: VolumesRemoved) -> list[str]:
     app, snapshots = answer["app"], output.count(answer["snapshots"], "snapshot")
     return [
-        *(f"{app}/{each['name']} ({size_text(each['used_bytes'])}) and its {snapshots}" for each in answer["volumes"]),
+        *(
+            f"{app}/{each['name']} ({format_size(each['used_bytes'])}) and its {snapshots}"
+            for each in answer["volumes"]
+        ),
         *(f"the set-aside folder {one['id']} of {app}/{one['name']} on {one['node']}" for one in answer["set_aside"]),
     ]
 

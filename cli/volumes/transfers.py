@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 
 from cli import confirmation, output
 from cli.options import client_of
-from cli.volumes.listing import size_text
 from cli.volumes.names import path_of, split_name
 from cli.volumes.operations import SILENCE_S, follow, last_line
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError, UnavailableError, UsageError
 
@@ -68,7 +68,7 @@ def export(options: argparse.Namespace) -> int:
         output.result(result)
     else:
         source = f"snapshot {number}" if folder is None else f"the set-aside folder {folder}"
-        output.line(f"exported {source} of {app}/{name} to {target} ({size_text(size)})")
+        output.line(f"exported {source} of {app}/{name} to {target} ({format_size(size)})")
     return 0
 
 
@@ -162,7 +162,7 @@ class ByteCounter(output.Progress):
 
     def reached(self, size_bytes: int) -> None:
         if self._live:
-            self.show(f"{self._verb} {size_text(size_bytes)}")
+            self.show(f"{self._verb} {format_size(size_bytes)}")
 
 
 def import_volume(options: argparse.Namespace) -> int:

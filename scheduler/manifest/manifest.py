@@ -545,14 +545,6 @@ def process_app(main: str, process: str) -> str:
     return main[: APP_NAME_MAX - len(end)].rstrip("-") + end
 
 
-def show_size(size_bytes: float) -> str:
-    """As a manifest would say it."""
-    for unit, shift in (("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)):
-        if size_bytes >= 1 << shift:
-            return f"{size_bytes / (1 << shift):.4g}{unit}"
-    return f"{size_bytes:g} bytes"
-
-
 def show_duration(seconds: float) -> str:
     if seconds >= 3600 and seconds % 3600 == 0:
         return f"{seconds / 3600:g}h"

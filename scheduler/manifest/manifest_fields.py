@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 
-from mesh.sizes import parse_size
-from scheduler.manifest.manifest import show_duration, show_size
+from mesh.sizes import manifest_size, parse_size
+from scheduler.manifest.manifest import show_duration
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)")
@@ -130,7 +130,7 @@ def size_of(node: Node, path: str, low: int, high: int) -> int:
         size = parse_size(text)
     except ValueError as error:
         raise mistake(node, f"invalid size {describe(node)} for {path}", why=str(error)) from error
-    return int(_bounded(node, path, size, low, high, show_size))
+    return int(_bounded(node, path, size, low, high, lambda bound: manifest_size(int(bound))))
 
 
 def choice_of(node: Node, path: str, known: Collection[str]) -> str:

@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping
 
 from mesh.dataclass import dataclass
+from mesh.sizes import manifest_size
 from scheduler.manifest.container_spec import Container, Dockerfile
 from scheduler.manifest.listening_spec import AUTO
 from scheduler.manifest.manifest import (
@@ -33,11 +34,6 @@ VALUE_CHARACTERS_MAX = 200
 DIGEST, DIGEST_CHARACTERS = "digest.", len("sha256:") + 12
 """The prefix of the change of an image, which is no setting, and the length of its abbreviation."""
 """A longer value is shortened in a sentence."""
-
-_UNITS = (
-    ("Ti", 1 << 40), ("T", 10**12), ("Gi", 1 << 30), ("G", 10**9), ("Mi", 1 << 20), ("M", 10**6), ("Ki", 1 << 10),
-    ("K", 10**3), ("B", 1),
-)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,15 +95,15 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "spa": _flag(manifest.spa),
         "packages": ", ".join(_package(name, wanted) for name, wanted in manifest.packages.listed),
         "resources.cpu": _number(resources.cpu),
-        "resources.memory": _size(resources.memory_bytes),
-        "resources.memory_reserved": "" if reserved is None else _size(reserved) if reserved else "auto",
-        "resources.disk": _size(resources.disk_bytes),
+        "resources.memory": manifest_size(resources.memory_bytes),
+        "resources.memory_reserved": "" if reserved is None else manifest_size(reserved) if reserved else "auto",
+        "resources.disk": manifest_size(resources.disk_bytes),
         "public": _flag(manifest.public),
         "domains": ", ".join(manifest.domains),
         "url_variable": manifest.url_variable,
         "sticky": _flag(http.sticky),
         "http.timeout": show_duration(http.timeout_s) if http.timeout_s else "",
-        "http.max_body": _size(http.body_bytes_max) if http.body_bytes_max else "",
+        "http.max_body": manifest_size(http.body_bytes_max) if http.body_bytes_max else "",
         "http.allow": ", ".join(manifest.guard.allow),
         "http.password": manifest.guard.password,
         "http.keep_path": "true" * manifest.keeps_path,
@@ -160,12 +156,12 @@ def _container(manifest: Manifest, container: Container) -> dict[str, str]:
         "files": _mapping({source: paths if paths[1:] else paths[0] for source, paths in files.items()}),
         "secret_files": _mapping(dict(container.secret_files)),
         "mounts": _mapping(mounts),
-        "tmpfs": ", ".join(f"{path}:{_size(size)}" if size else path for path, size in container.tmpfs),
+        "tmpfs": ", ".join(f"{path}:{manifest_size(size)}" if size else path for path, size in container.tmpfs),
         "read_only": _flag(container.read_only),
         "init": _flag(container.init),
         "cap_drop": ", ".join(container.cap_drop),
         "cap_add": ", ".join(container.cap_add),
-        "shm_size": _size(container.shm_bytes),
+        "shm_size": manifest_size(container.shm_bytes),
         "platform": container.architecture and f"linux/{container.architecture}",
         "hostname": container.hostname,
         "extra_hosts": _mapping(dict(container.extra_hosts)),
@@ -176,7 +172,7 @@ def _container(manifest: Manifest, container: Container) -> dict[str, str]:
         "rollout.deadline": show_duration(manifest.rollout.deadline_s) * manifest.deadline_set,
         "project": container.project,
         "restart.policy": "on-failure" * container.may_complete,
-        "resources.disk": "" if container.has_soft_disk_limit else _size(manifest.resources.disk_bytes),
+        "resources.disk": "" if container.has_soft_disk_limit else manifest_size(manifest.resources.disk_bytes),
         **{f"ulimits.{each.name}": str(each) for each in container.ulimits},
     }
 
@@ -247,11 +243,6 @@ def _number(value: float) -> str:
     return f"{value:f}".rstrip("0").removesuffix(".")
 
 
-def _size(size_bytes: int) -> str:
-    """Write a size exactly, so that two different sizes never look the same."""
-    return next(f"{size_bytes // factor}{unit}" for unit, factor in _UNITS if size_bytes % factor == 0)
-
-
 def _package(name: str, wanted: str) -> str:
     return name if wanted == "*" else f"{name}{'' if wanted[:1] in '<>=!' else '='}{wanted}"
 
@@ -264,7 +255,7 @@ def _job(job: CronJob) -> str:
 def _volume(volume: VolumeSpec) -> str:
     fields = {
         "file" if volume.is_file else "path": json.dumps(volume.path or "none", ensure_ascii=False),
-        "size": _size(volume.size_bytes),
+        "size": manifest_size(volume.size_bytes),
         "snapshots": show_duration(volume.snapshot_s) if volume.snapshot_s else "off",
         "pause": "" if volume.pause else "false",
         "failover": show_duration(volume.failover_s) if volume.failover_s else "",

@@ -15,12 +15,8 @@ from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.manifest.manifest import (
-    Manifest,
-    MemoryUse,
-    Resources,
-    show_size,
-)
+from mesh.sizes import manifest_size
+from scheduler.manifest.manifest import MIB, Manifest, MemoryUse, Resources
 from scheduler.planning import reservations
 from scheduler.planning.interpreters import manifest_line, needed_programs
 from scheduler.planning.model import ClusterView, DatabaseHosts, NodeFacts
@@ -248,14 +244,14 @@ def troubled(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 def _lack(what: str, left_bytes: int, wanted_bytes: int, held: Mapping[str, int]) -> str | None:
     if wanted_bytes <= left_bytes:
         return None
-    holders = _holders(held)
-    return f"has {show_size(max(left_bytes, 0))} of {what} free, but the app needs {show_size(wanted_bytes)}{holders}"
+    free = manifest_size(max(left_bytes, 0) // MIB * MIB)
+    return f"has {free} of {what} free, but the app needs {manifest_size(wanted_bytes)}{_holders(held)}"
 
 
 def _holders(held: Mapping[str, int]) -> str:
     """Name the apps that reserve a resource on a node, the largest first."""
     apps = sorted((app for app in held if held[app] > 0), key=lambda app: (-held[app], app))
-    named = [f"{app} holds {show_size(held[app])}" for app in apps[:HOLDERS_NAMED]]
+    named = [f"{app} holds {manifest_size(held[app])}" for app in apps[:HOLDERS_NAMED]]
     if len(apps) > HOLDERS_NAMED:
         named.append(f"and {len(apps) - HOLDERS_NAMED} more")
     return f" ({', '.join(named)})" if named else ""

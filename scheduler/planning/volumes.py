@@ -25,8 +25,9 @@ from consensus.ledger.volume_records import (
 from consensus.ledger.voters import is_stopping
 from gossip.record import ReplicaStage
 from mesh.names import NodeId
+from mesh.sizes import manifest_size
 from scheduler.manifest.container_spec import Container
-from scheduler.manifest.manifest import Manifest, Resources, show_duration, show_size
+from scheduler.manifest.manifest import MIB, Manifest, Resources, show_duration
 from scheduler.planning import sharing
 from scheduler.planning.filters import PlacementRequest, containers, refusal
 from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease
@@ -114,8 +115,9 @@ def choose_target(
         if reason is None and (has_owners or (record is not None and record.has_owners)):
             reason = refusal(room, storing, (containers,))
         if reason is None and room.record.disk_free_bytes < needed:
-            free = show_size(room.record.disk_free_bytes)
-            reason = f"has {free} of disk free, but the volumes and their mirror need {show_size(needed)}"
+            free = manifest_size(room.record.disk_free_bytes // MIB * MIB)
+            wanted = manifest_size(-(-needed // MIB) * MIB)
+            reason = f"has {free} of disk free, but the volumes and their mirror need {wanted}"
         if reason is None:
             able.append(node)
         elif room.member.status is not MemberStatus.REMOVED:

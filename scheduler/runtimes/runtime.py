@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from mesh.dataclass import dataclass
+from mesh.sizes import manifest_size
 from scheduler.manifest.manifest import STOP_GRACE_S, Stop
 from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_LINE_BYTES_MAX
 from scheduler.runtimes.shim_wire import OUT_OF_MEMORY
@@ -37,17 +38,9 @@ MEMORY_ADVICE = "raise resources.memory in app.yaml"
 SHORTAGE_MESSAGE = f"killed: {OUT_OF_MEMORY} (the machine ran short); `freecloud top` shows what uses it"
 
 
-def format_memory(size: int) -> str:
-    """Format a number of bytes as app.yaml would give it, such as 128Mi or 500M."""
-    for unit, factor in (("Gi", 1 << 30), ("G", 10**9), ("Mi", 1 << 20), ("M", 10**6)):
-        if size % factor == 0:
-            return f"{size // factor}{unit}"
-    return f"{size / (1 << 20):.1f}Mi"
-
-
 def oom_message(limit_bytes: int | None, advice: str = MEMORY_ADVICE) -> str:
     """Describe a kill for lack of memory. The limit is None when the run's shim is too old to report it."""
-    limit = "" if limit_bytes is None else f" (limit {format_memory(limit_bytes)})"
+    limit = "" if limit_bytes is None else f" (limit {manifest_size(limit_bytes)})"
     return f"killed: {OUT_OF_MEMORY}{limit}; {advice}"
 
 

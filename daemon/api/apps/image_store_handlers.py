@@ -12,11 +12,12 @@ from daemon.apps.images.blobs import verified
 from daemon.apps.images.retention import images_of
 from daemon.apps.images.store import not_stored, whole
 from daemon.apps.images.sweeper import Survey, Sweeper
+from daemon.base.sizes import format_size
 from daemon.documents.image_store import ImageBlob, ImageRelease, ImagesPruned, ImageState, StoredImage, StoredImages
 from daemon.web.answers import CONTENT, Content, Give
 from mesh.errors import MissingError, UsageError
 from scheduler.images.manifest import LAYER_BYTES_MAX, MANIFEST_BYTES_MAX, Blob, check_digest
-from scheduler.manifest.manifest import decode_manifest, show_size
+from scheduler.manifest.manifest import decode_manifest
 
 
 async def list_images(call: Call) -> StoredImages:
@@ -51,7 +52,7 @@ async def prune_images(call: Call) -> ImagesPruned:
     sweep = (await sweeper.survey(prune=True)).sweep
     deleted = await sweeper.apply(sweep)
     if freed_bytes := sum(marker.size_bytes for marker in deleted):
-        call.services.events.add("images.deleted", f"pruned {show_size(freed_bytes)} of unused images")
+        call.services.events.add("images.deleted", f"pruned {format_size(freed_bytes)} of unused images")
     return {
         "deleted": [marker.digest for marker in deleted if marker.architecture],
         "freed_bytes": freed_bytes,

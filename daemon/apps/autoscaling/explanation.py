@@ -8,8 +8,9 @@ from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.apps import AppReasons, Autoscaler
 from mesh.errors import FreecloudError
+from mesh.sizes import manifest_size
 from scheduler.autoscaling.signals import Reading, Signal, describe, show_cooldown
-from scheduler.manifest.manifest import Manifest, show_size
+from scheduler.manifest.manifest import Manifest
 
 STATUS_S = 1.0
 
@@ -75,6 +76,6 @@ def _signal_line(reading: Reading, manifest: Manifest) -> str:
     base = {
         Signal.REQUESTS: "",
         Signal.CPU: f", where 100% is {manifest.resources.cpu:g} CPU",
-        Signal.MEMORY: f", where 100% is {show_size(manifest.memory_limit_bytes)}",
+        Signal.MEMORY: f", where 100% is {manifest_size(manifest.memory_limit_bytes)}",
     }
     return f"{text}{base[reading.signal]}; recommends {reading.replicas} replica{'s' * (reading.replicas != 1)}"

@@ -13,6 +13,7 @@ from daemon.apps.compose.nodes import Node, Scope
 from daemon.apps.compose.problems import Ignored
 from daemon.apps.compose.sources import PathKind
 from daemon.apps.compose.values import bytes_of, flag_of, integer_of, number_of, seconds_of, variable_of, words_of
+from mesh.sizes import manifest_size
 from scheduler.manifest.container_spec import CAPABILITIES, HOST_GATEWAY, ULIMITS
 from scheduler.manifest.manifest import GRACE_S_MAX, MIB
 from scheduler.manifest.resources import MEMORY_BYTES_MIN
@@ -28,10 +29,7 @@ _TEXTS = {"user": "user", "working_dir": "workdir", "hostname": "hostname", "pla
 
 def size_text(size_bytes: int) -> str:
     """Write a size for a manifest, rounded up to whole KiB."""
-    kib = -(-size_bytes // 1024)
-    return next(
-        f"{kib >> shift}{unit}" for unit, shift in (("Gi", 20), ("Mi", 10), ("Ki", 0)) if not kib % (1 << shift)
-    )
+    return manifest_size(-(-size_bytes // 1024) * 1024)
 
 
 class SettingsReader:

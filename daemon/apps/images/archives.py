@@ -14,11 +14,11 @@ from daemon.apps.images.messages import LoadedImage
 from daemon.apps.images.pulling import free_bytes
 from daemon.apps.images.registry_access import IMAGE_BYTES_MAX, LIMITS, LINES_KEPT
 from daemon.apps.images.service import ImageService
+from daemon.base.sizes import format_size
 from mesh.errors import ExhaustedError, FailedError
 from scheduler.images.archive import ArchivedImage, invalid, list_images
 from scheduler.images.failures import DAMAGED, disk_full, is_disk_full, last_words, shortened
 from scheduler.manifest.container_spec import ARCHITECTURES, Image
-from scheduler.manifest.manifest import show_size
 
 CONVERT_S = 1800.0
 PIECE_BYTES = 1 << 20
@@ -28,7 +28,7 @@ WHAT = "cannot load the image archive"
 
 def check_size(size_bytes: int) -> None:
     if size_bytes > IMAGE_BYTES_MAX:
-        raise ExhaustedError(WHAT, why=f"it is larger than {show_size(IMAGE_BYTES_MAX)}", code="limit.image")
+        raise ExhaustedError(WHAT, why=f"it is larger than {format_size(IMAGE_BYTES_MAX)}", code="limit.image")
 
 
 async def load_archive(images: ImageService, content: AsyncIterable[bytes]) -> list[LoadedImage]:
@@ -87,7 +87,7 @@ class Unpacker:
         self._written_bytes += len(plain)
         check_size(self._written_bytes)
         if self._written_bytes > self._room_bytes:
-            raise disk_full(WHAT, f"the node's disk has room for only {show_size(self._room_bytes)}")
+            raise disk_full(WHAT, f"the node's disk has room for only {format_size(self._room_bytes)}")
         self._file.write(plain)
 
 

@@ -21,7 +21,9 @@ from daemon.apps.images.building_syntax import INVALID
 from daemon.apps.images.pulling import copy_image, free_bytes, resolve_image
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.programs import Programs
+from daemon.base.sizes import format_size
 from mesh.errors import DeadlineError, FailedError, FreecloudError, UnavailableError, UsageError
+from mesh.sizes import manifest_size
 from scheduler.builds.output import Masker
 from scheduler.builds.workspace import build_limits
 from scheduler.containers.requirements import find_program
@@ -29,9 +31,9 @@ from scheduler.containers.tool_settings import RUN_ROOT
 from scheduler.images.failures import disk_full
 from scheduler.images.manifest import short
 from scheduler.manifest.container_spec import ARCHITECTURES, Dockerfile, Image
-from scheduler.manifest.manifest import Manifest, show_size
+from scheduler.manifest.manifest import Manifest
 from scheduler.runtimes.logs import escape_controls
-from scheduler.runtimes.runtime import RunExit, format_memory
+from scheduler.runtimes.runtime import RunExit
 from scheduler.volumes.tools.model import Program
 
 if TYPE_CHECKING:
@@ -138,7 +140,7 @@ class Build:
     async def _check_room(self, size_bytes: int, what: str) -> None:
         free = await trio.to_thread.run_sync(free_bytes, self._images, self._folder)
         if size_bytes > free:
-            why = f"{what} needs about {show_size(size_bytes)}, and the node's disk has room for {show_size(free)}"
+            why = f"{what} needs about {format_size(size_bytes)}, and the node's disk has room for {format_size(free)}"
             raise disk_full(f"cannot build {self._app}", why)
 
     async def _build(self, recipe: Recipe, context: Path) -> list[str]:
@@ -172,7 +174,7 @@ class Build:
         if isinstance(outcome, FreecloudError):
             raise outcome
         if outcome.status:
-            raise output.failure(outcome, format_memory(self._limits.memory_bytes))
+            raise output.failure(outcome, manifest_size(self._limits.memory_bytes))
         return output.layers
 
     async def _run_steps(self, recipe: Recipe, context: Path, settings: StepSettings, output: BuildOutput) -> RunExit:
@@ -215,7 +217,7 @@ class Build:
                 continue
             size = await self._cache.size()
             if size - before > bytes_max:
-                why = f"the build wrote more than {show_size(bytes_max)}"
+                why = f"the build wrote more than {format_size(bytes_max)}"
                 return output.stopped(why, "set resources.disk above that in app.yaml")
             now = trio.current_time()
             free_then, left, due = free, bytes_max - (size - before), now + max(MEASURE_EVERY_S, 10 * (now - started))

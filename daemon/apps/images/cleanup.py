@@ -14,10 +14,10 @@ from daemon.apps.images.retention import current_since_ms, images_of, kept_image
 from daemon.apps.images.service import ImageService
 from daemon.apps.images.sweeper import Sweeper
 from daemon.base.clock import deadline_in
+from daemon.base.sizes import format_size
 from daemon.cluster.leader_wait import CHANGE_S
 from mesh.errors import FreecloudError, UnavailableError
 from scheduler.images.manifest import short
-from scheduler.manifest.manifest import show_size
 
 SWEEP_EVERY_S = 6 * 3600.0
 """The leader learns of a failed deploy's blobs only by listing the store."""
@@ -81,7 +81,7 @@ class Cleanup:
             if current_since_ms(self._core.ledger.state, [release])
         ]
         if deleted := await self._sweeper.apply(survey.sweep):
-            size = show_size(sum(marker.size_bytes for marker in deleted))
+            size = format_size(sum(marker.size_bytes for marker in deleted))
             self._core.events.add("images.deleted", f"deleted {size} of images that no release has used for a day")
         if survey.sweep.next_ms is None:
             return SWEEP_EVERY_S

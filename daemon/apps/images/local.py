@@ -22,6 +22,7 @@ from consensus.log.disk import NoSpace
 from daemon.apps.images.layers import Inventory, read_inventory, write_holder
 from daemon.apps.images.store import ImageStore, Progress, reported
 from daemon.base.clock import deadline_in
+from daemon.base.sizes import format_size
 from daemon.config.home import write_atomically
 from mesh.errors import DamagedError, DiskError, FailedError, FreecloudError
 from mesh.loop.linux_calls import sync_file_system
@@ -36,7 +37,6 @@ from scheduler.images.manifest import (
     short,
 )
 from scheduler.manifest.container_spec import Image
-from scheduler.manifest.manifest import show_size
 
 if TYPE_CHECKING:
     from scheduler.containers.host import ContainerHost
@@ -177,9 +177,8 @@ class LocalImages:
         layers = [each for each in layers if not (folder / each.name).exists()]
         needed = ROOM_FACTOR * sum(layer.size_bytes for layer in layers) + RESERVE_BYTES
         if layers and (free := shutil.disk_usage(folder).free) < needed:
-            why = (
-                f"the node's disk is too full: at least {show_size(needed)} are needed, and {show_size(free)} are free"
-            )
+            why = f"the node's disk is too full: at least {format_size(needed)} are needed"
+            why += f", and {format_size(free)} are free"
             raise _no_space(manifest.own.digest, why)
         for number, layer in enumerate(layers, 1):
             action = f"fetching layer {number} of {len(layers)}"

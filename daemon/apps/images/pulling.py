@@ -16,6 +16,7 @@ import trio
 
 from daemon.apps.images.registry_access import IMAGE_BYTES_MAX, RegistryAccess, registry_access
 from daemon.apps.images.service import ImageService
+from daemon.base.sizes import format_size
 from daemon.cluster.leader_wait import change_deadline
 from daemon.local.headroom import spared_bytes
 from daemon.secrets.registry_logins import RegistryLogins
@@ -27,7 +28,6 @@ from scheduler.images.index import parse_index, wrong_architecture
 from scheduler.images.manifest import CONFIG_BYTES_MAX, ImageManifest, blob_of, parse_manifest, short
 from scheduler.images.reference import DOCKER_HUB, Reference, parse_reference
 from scheduler.manifest.container_spec import ARCHITECTURES, Image
-from scheduler.manifest.manifest import show_size
 
 Progress = Callable[[str], object]
 
@@ -67,7 +67,9 @@ async def pull_image(images: ImageService, reference: str, architecture: str, on
         async with pull.access.tools.scratch() as folder:
             free = await trio.to_thread.run_sync(free_bytes, images, folder)
             if manifest.size_bytes > free:
-                why = f"it needs {show_size(manifest.size_bytes)}, and the node's disk has room for {show_size(free)}"
+                why = (
+                    f"it needs {format_size(manifest.size_bytes)}, and the node's disk has room for {format_size(free)}"
+                )
                 raise disk_full(pull.what, why)
             await pull.download(manifest, folder / "image", on_progress)
             return pull.checked(await images.store.add_folder(folder / "image", on_progress))
@@ -92,7 +94,7 @@ async def copy_image(
     """Pull an image to a destination in skopeo's syntax, and return its digest. It is not added to the store."""
     async with _open(images, reference, architecture) as pull:
         manifest = resolved.manifest if resolved else await pull.manifest(*await pull.select())
-        on_progress(f"pulling {reference} ({show_size(manifest.size_bytes)})")
+        on_progress(f"pulling {reference} ({format_size(manifest.size_bytes)})")
         await pull.copy(manifest, destination, writable)
         return manifest.own.digest
 
@@ -151,7 +153,7 @@ class _Pull:
                 platform = f"{config.system[:20]}/{config.architecture[:20]}"
                 raise wrong_architecture(self.written, self.architecture, [platform])
         if manifest.size_bytes > IMAGE_BYTES_MAX:
-            why = f"it has {show_size(manifest.size_bytes)}, and the limit is {show_size(IMAGE_BYTES_MAX)}"
+            why = f"it has {format_size(manifest.size_bytes)}, and the limit is {format_size(IMAGE_BYTES_MAX)}"
             raise ExhaustedError(self.what, why=why, code="limit.image")
         return manifest
 
@@ -191,16 +193,16 @@ class _Pull:
 
     async def _watch(self, folder: Path, total: int, on_progress: Progress) -> FreecloudError:
         """Report the progress until the download goes wrong, and return the error."""
-        on_progress(f"pulling {self.written} ({show_size(total)})")
+        on_progress(f"pulling {self.written} ({format_size(total)})")
         done, changed_at = 0, trio.current_time()
         while trio.current_time() - changed_at < SILENCE_S:
             await trio.sleep(PROGRESS_S)
             if (size := await trio.to_thread.run_sync(_size_of, folder)) > total + EXTRA_BYTES:
-                why = f"{self.access.host} sent more than the {show_size(total)} that the manifest announces"
+                why = f"{self.access.host} sent more than the {format_size(total)} that the manifest announces"
                 return FailedError(self.what, why=why, code=DAMAGED)
             if size != done:
                 done, changed_at = size, trio.current_time()
-                on_progress(f"pulling {self.written} ({min(100, done * 100 // total)}% of {show_size(total)})")
+                on_progress(f"pulling {self.written} ({min(100, done * 100 // total)}% of {format_size(total)})")
         return UnavailableError(self.what, why=f"{self.access.host} sent nothing for {SILENCE_S:g} s", code=UNREACHABLE)
 
     async def _inspect(self, digest: str, *flags: str) -> bytes:

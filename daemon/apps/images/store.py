@@ -13,6 +13,7 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from daemon.apps.images.blobs import Blobs, verified
+from daemon.base.sizes import format_size
 from mesh.errors import MissingError, UsageError
 from scheduler.images.config import ImageConfig
 from scheduler.images.manifest import (
@@ -26,7 +27,6 @@ from scheduler.images.manifest import (
     short,
 )
 from scheduler.manifest.container_spec import Image
-from scheduler.manifest.manifest import show_size
 from storage.chunks.chunks import CHUNK_BYTES
 from storage.objects.incoming import streamed
 from storage.objects.service import Files
@@ -163,7 +163,7 @@ async def reported(
     chunks: AsyncIterable[bytes], blob: Blob, action: str, on_progress: Progress
 ) -> AsyncGenerator[bytes, None]:
     """Yield the chunks, and report the progress at the start and every few seconds."""
-    total, done, reported_at = show_size(blob.size_bytes), 0, trio.current_time()
+    total, done, reported_at = format_size(blob.size_bytes), 0, trio.current_time()
     on_progress(f"{action} ({total})")
     async for chunk in chunks:
         if trio.current_time() - reported_at >= PROGRESS_S:

@@ -18,9 +18,10 @@ from consensus.ledger.volume_records import (
 )
 from daemon.apps.volumes.mounts import borrowers_of
 from daemon.apps.volumes.warnings import absence, is_up, specs_of
+from daemon.base.sizes import format_size
 from mesh.errors import ExhaustedError, MissingError, RefusedError, UnavailableError, UsageError
 from mesh.names import NodeId
-from scheduler.manifest.manifest import VOLUME_NAME, show_size
+from scheduler.manifest.manifest import VOLUME_NAME
 from scheduler.planning.model import ClusterView
 from scheduler.planning.placement import Placed, landscape_of
 from scheduler.planning.volumes import SPARE_BYTES, choose_target, used_bytes
@@ -171,9 +172,9 @@ def check_import_room(view: ClusterView, sizes: Mapping[str, int]) -> dict[str, 
         if node not in free:
             raise UnavailableError(f"cannot import into the volumes of {app}", why="no node has reported its disk yet")
         if free[node] < (needed := 2 * size_bytes + SPARE_BYTES):
-            what = f"cannot import {show_size(size_bytes)} into the volumes of {app}"
-            why = f"that needs {show_size(needed)} with the mirror"
-            why += f", and {view.name_of(node)} has {show_size(free[node])} free"
+            what = f"cannot import {format_size(size_bytes)} into the volumes of {app}"
+            why = f"that needs {format_size(needed)} with the mirror"
+            why += f", and {view.name_of(node)} has {format_size(free[node])} free"
             raise ExhaustedError(what, why=why, hint="free some space, or add a node with more", code="limit.room")
         free[node] -= 2 * size_bytes
     return chosen

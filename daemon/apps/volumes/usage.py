@@ -14,8 +14,8 @@ from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import ConflictError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.loop.sleep import sleep_on_grid
+from mesh.sizes import manifest_size
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
-from scheduler.manifest.manifest import show_size
 from scheduler.volumes.attachments import VolumeRun, missing_folder
 from scheduler.volumes.contents import Place
 from scheduler.volumes.steps import UNNAMED
@@ -100,7 +100,7 @@ class Usage:
         if not over:
             blocked.pop(self._app, None)
         elif self._app not in blocked:
-            size = show_size(named[over[0]].size_bytes)
+            size = manifest_size(named[over[0]].size_bytes)
             blocked[self._app] = (
                 f"stopped: volume {over[0]} exceeds its size of {size}, and the node's disk is nearly full"
             )

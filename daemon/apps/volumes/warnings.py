@@ -13,11 +13,13 @@ from consensus.ledger.voters import is_stopping
 from daemon.apps.volumes.mounts import borrowers_of, running_users
 from daemon.base.advice import symptom
 from daemon.base.clock import wall_ms, when
+from daemon.base.sizes import format_size
 from daemon.cluster.core import NodeCore
 from gossip.members import MemberState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest, VolumeSpec, show_size
+from mesh.sizes import manifest_size
+from scheduler.manifest.manifest import Manifest, VolumeSpec
 from scheduler.planning.cluster_view import look
 from scheduler.planning.filters import PlacementRequest, constraints, containers, empty_room
 from scheduler.planning.model import ClusterView, serving_release
@@ -106,8 +108,8 @@ def volume_warnings(view: ClusterView) -> Iterator[VolumeWarning]:
             yield VolumeWarning(PROBLEM, app, summary, f"see `freecloud volumes list {app}`")
         for volume in record.volumes:
             if (spec := specs.get(volume.name)) and volume.used_bytes > spec.size_bytes:
-                name, used = f"{app}/{volume.name}", show_size(volume.used_bytes)
-                summary = f"the volume {name} holds {used}, more than its size of {show_size(spec.size_bytes)}"
+                name, used = f"{app}/{volume.name}", format_size(volume.used_bytes)
+                summary = f"the volume {name} holds {used}, more than its size of {manifest_size(spec.size_bytes)}"
                 yield VolumeWarning(FULL, name, summary, "delete some of its files, or raise `size` in app.yaml")
         if why := drain_obstacle(view, record):
             summary = f"the volumes of {app} cannot leave {node}, which is draining: {why}"

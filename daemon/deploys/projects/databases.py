@@ -14,6 +14,7 @@ import trio
 import zstandard
 
 from daemon.apps.projects.checkpoints import SavedDatabase
+from daemon.base.sizes import format_size
 from daemon.cluster.system_objects import CONTENT_TYPE
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.dump_cleanup import dump_objects
@@ -21,7 +22,6 @@ from daemon.postgres.archive_store import unpacked
 from daemon.postgres.dump_settings import read_settings
 from daemon.postgres.dumps import dump_database, load_database
 from mesh.errors import DeadlineError, FreecloudError, MissingError
-from scheduler.manifest.manifest import show_size
 from scheduler.volumes.tools.workers import background
 from storage.objects.incoming import Upload
 
@@ -105,7 +105,7 @@ class _Progress:
         async def repeat() -> None:
             while True:
                 await trio.sleep(REPORT_EVERY_S)
-                await self._say(f"{text}: {show_size(self.done_bytes)}")
+                await self._say(f"{text}: {format_size(self.done_bytes)}")
 
         await self._say(text)
         async with background(repeat):

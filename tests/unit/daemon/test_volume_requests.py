@@ -232,7 +232,7 @@ def test_no_snapshot_is_overdue_on_a_node_that_is_down_or_without_a_schedule(mes
 def test_a_reported_problem_and_an_exceeded_size_give_warnings(mesh):
     mesh.change(ReportVolumes("notes", 1, (("data", 11 << 20),), "its folder is missing"))
     assert "its folder is missing" in mesh.warnings()["volume-problem"]
-    assert "holds 11Mi, more than its size of 10Mi" in mesh.warnings()["volume-full"]
+    assert "holds 11 MiB, more than its size of 10Mi" in mesh.warnings()["volume-full"]
     mesh.change(ReportVolumes("notes", 1, (("data", 10 << 20),), ""))
     assert mesh.warnings() == {}
 

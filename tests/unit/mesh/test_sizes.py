@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.sizes import parse_size
+from mesh.sizes import manifest_size, parse_size
 
 SIZES = {
     512_000_000: ["512MB", "512 MB", "512mb", "512M", "512m", " 512\N{NO-BREAK SPACE}MB\r\n"],
@@ -41,3 +41,8 @@ def test_a_size_is_converted_to_bytes(text: str, size: int) -> None:
 def test_an_invalid_size_is_rejected_with_its_cause(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         parse_size(text)
+
+
+@pytest.mark.parametrize("text", ["128Mi", "2Gi", "1536Mi", "500M", "1G", "102912Ki", "1Ti", "1001B", "0B"])
+def test_a_size_is_written_exactly_as_in_a_manifest(text: str) -> None:
+    assert manifest_size(parse_size(text)) == text

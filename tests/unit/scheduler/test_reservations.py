@@ -68,7 +68,7 @@ def test_measured_memory_is_reserved_and_the_daemon_keeps_its_share():
     cluster = small_node()
     assert deploy(cluster, APP + "resources: {memory: 4Gi, memory_reserved: auto}", used_mib=1792)
     assert not deploy(cluster, APP, "other")
-    assert "has 51Mi of memory free, but the app needs 64Mi (web holds 1.75Gi)" in cluster.plan().reasons[0].text
+    assert "has 51Mi of memory free, but the app needs 64Mi (web holds 1792Mi)" in cluster.plan().reasons[0].text
     cluster.memory_mib["web"] = 640
     cluster.settle()
     assert cluster.state("other") is ReleaseState.STABLE

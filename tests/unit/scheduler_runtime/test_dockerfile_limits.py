@@ -28,7 +28,7 @@ RUN for name in a b c; do dd if=/dev/zero of=$name bs=1M count=9; done; sleep 86
 @pytest.mark.parametrize(
     ("limit", "message", "code"),
     [
-        ("disk", r"failed at Dockerfile:3 .*wrote more than 16Mi", "build.failed"),
+        ("disk", r"failed at Dockerfile:3 .*wrote more than 16 MiB", "build.failed"),
         ("node", r"failed at Dockerfile:3 .*disk is nearly full", "image.disk-full"),
         ("time", r"timed out after 3 s", "build.failed"),
     ],

@@ -14,7 +14,7 @@ import trio
 from scheduler.runtimes import shim_memory
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS
 from scheduler.runtimes.process import ProcessRuntime, read_record
-from scheduler.runtimes.runtime import Launch, format_memory
+from scheduler.runtimes.runtime import Launch
 from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.shim_memory import OomKills
 from tests.tiers import MISSING_IN_KERNEL
@@ -102,8 +102,3 @@ def test_the_record_of_an_older_shim_gives_the_message_without_the_limit(tmp_pat
     facts = read_record(tmp_path)
     assert facts is not None
     assert (str(facts.exit), facts.oom_kills) == ("killed: out of memory; raise resources.memory in app.yaml", 1)
-
-
-def test_limits_are_written_as_in_a_manifest() -> None:
-    sizes = (128 << 20, 2 << 30, 1536 << 20, 500_000_000, 10**9, (100 << 20) + (1 << 19))
-    assert [format_memory(size) for size in sizes] == ["128Mi", "2Gi", "1536Mi", "500M", "1G", "100.5Mi"]

@@ -16,6 +16,7 @@ from scheduler.manifest.manifest_fields import Section, items_of, nearest, pairs
 from scheduler.manifest.manifest_reader import KEYS, TEXT_BYTES_MAX
 from scheduler.manifest.servers import SERVERS
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, read_tree
+from scheduler.manifest.yaml_writer import flow_list, flow_mapping, quoted
 
 SECTIONS = (
     "env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http",
@@ -40,8 +41,6 @@ FIXED = {"name": "deploy the app under the new name", "source": "change it in ap
 _FLAG = re.compile(r"true|false|yes|no|on|off", re.IGNORECASE)
 _BETWEEN_ITEMS = re.compile(r",(?!\s*[<>=!])")
 """A comma before an operator belongs to a version range."""
-
-_UNSAFE_IN_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 
 
 def flatten(text: str) -> dict[str, str]:
@@ -78,7 +77,7 @@ def _split_database(top: Section) -> dict[str, str]:
     lists = [*inner, *[top.node_of("extensions")] * top.has("extensions")]
     names = [as_yaml(item) for each in lists for item in items_of(each, "extensions", TEXT_BYTES_MAX)]
     rest = replace(database, entries=tuple(entry for entry in database.entries if entry[0].text != "extensions"))
-    return {"database": as_yaml(rest), "extensions": f"[{', '.join(names)}]"}
+    return {"database": as_yaml(rest), "extensions": flow_list(names)}
 
 
 def unflatten(name: str, flat: Values[str, str]) -> str:
@@ -87,15 +86,15 @@ def unflatten(name: str, flat: Values[str, str]) -> str:
     Raises:
         UsageError: A list or a mapping is not valid YAML.
     """
-    lines = [f"name: {_quoted(name)}"]
-    sections: dict[str, list[str]] = {}
+    lines = [f"name: {quoted(name)}"]
+    sections: dict[str, list[tuple[str, str]]] = {}
     for key, value in flat.items():
         section, dot, entry = key.partition(".")
         if dot:
-            sections.setdefault(section, []).append(f"{_quoted(entry)}: {_value(key, value)}")
+            sections.setdefault(section, []).append((quoted(entry), _value(key, value)))
         else:
             lines.append(f"{key}: {_value(key, value)}")
-    lines += [f"{section}: {{{', '.join(entries)}}}" for section, entries in sections.items()]
+    lines += [f"{section}: {flow_mapping(entries)}" for section, entries in sections.items()]
     return "\n".join(lines) + "\n"
 
 
@@ -132,10 +131,10 @@ def _value(key: str, value: str) -> str:
         except ManifestError as error:
             raise UsageError(f"invalid value for {key}: {error.what}", why=error.why, hint=error.hint) from error
     if key in COMMANDS and (words := _word_list(value)) is not None:
-        return f"[{', '.join(map(_quoted, words))}]"
+        return flow_list(map(quoted, words))
     if key in LISTS and key != "cron":
-        return f"[{', '.join(_quoted(item.strip()) for item in _BETWEEN_ITEMS.split(value) if item.strip())}]"
-    return _quoted(value)
+        return flow_list(quoted(item.strip()) for item in _BETWEEN_ITEMS.split(value) if item.strip())
+    return quoted(value)
 
 
 def _word_list(value: str) -> list[str] | None:
@@ -151,10 +150,10 @@ def as_yaml(node: Node) -> str:
     """Write a value on one line."""
     match node:
         case Sequence():
-            return f"[{', '.join(map(as_yaml, node.items))}]"
+            return flow_list(map(as_yaml, node.items))
         case Mapping():
-            return f"{{{', '.join(f'{_quoted(key.text)}: {_entry(key, value)}' for key, value in node.entries)}}}"
-    return "null" if node.kind is ScalarKind.NULL else _quoted(node.text)
+            return flow_mapping((quoted(key.text), _entry(key, value)) for key, value in node.entries)
+    return "null" if node.kind is ScalarKind.NULL else quoted(node.text)
 
 
 def _entry(key: Scalar, value: Node) -> str:
@@ -162,7 +161,3 @@ def _entry(key: Scalar, value: Node) -> str:
     if key.text in ("direct", "exclusive", "rollback") and isinstance(value, Scalar) and value.kind is ScalarKind.FLAG:
         return value.text
     return as_yaml(value)
-
-
-def _quoted(text: str) -> str:
-    return _UNSAFE_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from daemon.apps.compose.environment import PLAIN_VARIABLES
 from daemon.apps.compose.nodes import Node
+from scheduler.manifest.yaml_writer import flow_list, quoted
 
 HIDDEN = "(hidden)"
 COMMANDS = ("command", "entrypoint", "release_command")
@@ -17,7 +18,6 @@ Path = tuple[str, ...]
 
 _PLAIN = re.compile(r"(?:[A-Za-z/_][\w./@+=:-]*(?<!:)|[0-9][0-9.]*(?:m?s|[KMG]i)|0|[1-9][0-9]*)", re.ASCII)
 _TYPED = re.compile(r"true|false|yes|no|on|off|null", re.IGNORECASE)
-_UNSAFE_IN_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 _SECRET_NAME = re.compile(
     r"(PASS|PWD|SECRET|TOKEN|KEY(?![A-Z])|CREDENTIAL|DSN|DATABASE_UR[IL])(?!.*_FILE$)", re.IGNORECASE
 )
@@ -98,7 +98,7 @@ def _flow(items: list[Node], path: Path, text: Callable[[Node, Path], str]) -> s
     """Write a short list of scalars on one line; return "" for any other list."""
     if not all(isinstance(item.value, str) for item in items):
         return ""
-    flow = f"[{', '.join(_scalar(text(item, path), is_in_flow=True) for item in items)}]"
+    flow = flow_list(_scalar(text(item, path), is_in_flow=True) for item in items)
     return flow if len(flow) <= _FLOW_WIDTH else ""
 
 
@@ -106,4 +106,4 @@ def _scalar(text: str, *, is_flag: bool = False, is_in_flow: bool = False) -> st
     is_typed = bool(_TYPED.fullmatch(text)) and not (is_flag and text.lower() != "null")
     if _PLAIN.fullmatch(text) and not is_typed and not (is_in_flow and ":" in text):
         return text
-    return _UNSAFE_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))
+    return quoted(text)

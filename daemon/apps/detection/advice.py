@@ -39,7 +39,7 @@ def manifest_warnings(
     Raises:
         TextsNeeded: The contents of more files are needed.
     """
-    manifest, warnings = parse_yaml(text.removeprefix("\ufeff"), path), []
+    manifest, warnings = parse_yaml(text, path), []
     install = posixpath.normpath(string(manifest.get("install")) or ".")
     inner = project.within(posixpath.dirname(install) or ".")
     languages = _languages(manifest, install)

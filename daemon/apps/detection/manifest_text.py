@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping
 
 from daemon.apps.detection.project import Choice, Value
+from scheduler.manifest.yaml_writer import flow_list, flow_mapping, quoted
 
 ORDER = (
     "name", "kind", "image", "dockerfile", "port", "runtime", "versions", "packages", "install", "also_install",
@@ -38,7 +38,7 @@ class Written(str):
 
 
 def volumes_text(volumes: Mapping[str, dict[str, str]]) -> Written:
-    return Written("{" + ", ".join(f"{_item(name)}: {yaml_of(keys)}" for name, keys in volumes.items()) + "}")
+    return Written(flow_mapping((_item(name), yaml_of(keys)) for name, keys in volumes.items()))
 
 
 def ordered(choices: Mapping[str, Choice]) -> list[tuple[str, Choice]]:
@@ -64,11 +64,12 @@ def manifest_text(choices: Mapping[str, Choice]) -> str:
 def yaml_of(value: Value) -> str:
     """Write a value on one line, with quotes unless YAML certainly reads it as the same text without them."""
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{_item(key)}: {_item(text)}" for key, text in value.items()) + "}"
+        return flow_mapping((_item(key), _item(text)) for key, text in value.items())
     if isinstance(value, list):
-        return "[" + ", ".join(map(_item, value)) + "]"
-    is_plain = isinstance(value, Written) or (isinstance(value, str) and _PLAIN.fullmatch(value))
-    return str(value) if is_plain else _quoted(value)
+        return flow_list(map(_item, value))
+    if isinstance(value, bool):
+        return str(value).lower()
+    return value if isinstance(value, Written) or _PLAIN.fullmatch(value) else _escaped(quoted(value))
 
 
 def shown(value: Value) -> str:
@@ -84,13 +85,9 @@ def shown(value: Value) -> str:
 
 
 def _item(text: str) -> str:
-    return text if _PLAIN_ITEM.fullmatch(text) else _quoted(text)
-
-
-def _quoted(value: str | bool) -> str:
-    return _escaped(json.dumps(value, ensure_ascii=False))
+    return text if _PLAIN_ITEM.fullmatch(text) else _escaped(quoted(text))
 
 
 def _escaped(text: str) -> str:
-    """Escape the characters that YAML refuses or reads as line breaks."""
+    """Escape the characters that would end a comment, or that a terminal would interpret."""
     return "".join(char if char.isprintable() else f"\\U{ord(char):08x}" for char in text)

@@ -11,6 +11,7 @@ from daemon.apps.detection.manifest_text import Written, yaml_of
 from daemon.apps.detection.project import Draft, Project
 from scheduler.manifest.manifest import APP_NAME, PROCESS_NAME, process_app
 from scheduler.manifest.servers import SERVERS
+from scheduler.manifest.yaml_writer import flow_mapping
 
 JOINS = re.compile(rf"^# process ((?:{PROCESS_NAME})) of ((?:{APP_NAME.replace('(', '(?:')}))$", re.MULTILINE)
 """The comment in the manifest of a further process. The node then deploys the main app with this process."""
@@ -72,7 +73,7 @@ def add_processes(
         entries = {
             name: process_entry(each.text("command"), each.text("build"), build) for name, each in drafts.items()
         }
-        return Written("{" + ", ".join(f"{name}: {entry}" for name, entry in entries.items()) + "}")
+        return Written(flow_mapping(entries.items()))
 
     if running := [name for name in others if name in asked]:
         draft.choose("processes", listed(running), f"from {file}; they are released together with this app")

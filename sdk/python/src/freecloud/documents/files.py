@@ -22,7 +22,7 @@ class Bucket(TypedDict):
     id: str  # Id that events, jobs and logs use instead of the name
     created_at: str  # Creation time (ISO 8601, UTC)
     objects: int  # Number of objects
-    group: int  # Index group of its objects, 1 to 16; 0 for an older bucket that is indexed in the cluster state
+    group: int  # Index group of its objects, 1 to 16
     old_versions: int  # Number of old versions, including those of removed objects
     versioning: Literal["never", "on", "off"]  # Whether old versions are kept; never if it was never enabled
     expiry: list[Expiry]  # Expiry rules, at most one per prefix

@@ -21,7 +21,6 @@ from urllib.parse import quote, urlsplit
 
 from daemon import client_environment as environment
 from daemon.sending import body_of
-from daemon.version import MINIMUM_LEVEL
 from mesh.errors import (
     FailedError,
     FreecloudError,
@@ -34,6 +33,7 @@ from mesh.errors import (
     UsageError,
     rebuild,
 )
+from mesh.levels import MINIMUM_LEVEL
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
 LINE_BYTES_MAX = 128 * 1024 * 1024  # the largest row of a table, if JSON takes six bytes for each of its own

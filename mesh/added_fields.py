@@ -1,18 +1,22 @@
-"""Fields that a feature level added to the end of a stored or sent dataclass.
+"""Fields and enumeration members that a feature level added to a stored or sent type.
 
-The codec leaves such a field out while it has its default, and fills it in when it is missing. A record that does not
-use the field therefore has the same bytes as before, and older nodes can read it. A record that does use it must not be
-written until the mesh has reached that level: reset the field with `at_level`, or refuse with `level_of`.
+The codec leaves an added field out while it has its default, and fills it in when it is missing. A record that does not
+use the field therefore has the same bytes as before, and older nodes can read it. `mesh.levels` refuses to encode any
+other record until the mesh has reached that level.
 """
 
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable
+from enum import Enum
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+E = TypeVar("E", bound=Enum)
 
 _LEVEL = "level"
+_MEMBER_LEVELS: dict[type, dict[Any, int]] = {}
 
 
 def added(level: int, default: T, *, compare: bool = True) -> T:
@@ -23,10 +27,29 @@ def added(level: int, default: T, *, compare: bool = True) -> T:
     return dataclasses.field(default=default, compare=compare, metadata={_LEVEL: level})
 
 
+def added_members(level: int, *names: str) -> Callable[[type[E]], type[E]]:
+    """Return a class decorator that declares the members of an enumeration that this feature level added."""
+
+    def declare(cls: type[E]) -> type[E]:
+        _MEMBER_LEVELS.setdefault(cls, {}).update({cls[name].value: level for name in names})
+        return cls
+
+    return declare
+
+
+def member_levels(cls: type) -> dict[Any, int]:
+    """Return the levels of an enumeration's added members, by their values."""
+    return _MEMBER_LEVELS.get(cls, {})
+
+
+def field_levels(cls: type) -> list[int]:
+    """Return the level of each field of a dataclass, which is 0 for the original ones."""
+    return [field.metadata.get(_LEVEL, 0) for field in dataclasses.fields(cls)]
+
+
 def added_defaults(cls: type) -> list[Any]:
     """Return the defaults of a dataclass's added fields, in order."""
-    fields = dataclasses.fields(cls)
-    levels = [field.metadata.get(_LEVEL, 0) for field in fields]
+    fields, levels = dataclasses.fields(cls), field_levels(cls)
     if levels != sorted(levels):
         raise AssertionError(f"the added fields of {cls.__name__} must come last, in the order of their levels")
     return [field.default for field in fields if _LEVEL in field.metadata]

@@ -17,8 +17,9 @@ from functools import cache
 from types import MemberDescriptorType
 from typing import Any
 
-from mesh.added_fields import added_defaults
+from mesh.added_fields import added_defaults, field_levels, member_levels
 from mesh.errors import ProtocolError
+from mesh.levels import GATE, MINIMUM_LEVEL
 
 Convert = Callable[[Any], Any]
 Upgrade = Callable[[list[Any]], list[Any]]
@@ -37,12 +38,15 @@ class Kind:
     upgrades: Mapping[int, Upgrade]
     encode: Convert  # message to raw list; both converters are generated on first use
     decode: Convert  # raw list to message
+    level: int = 0  # the feature level that added it
 
 
 def build_encoder(cls: type, kinds: Mapping[type, Kind]) -> Convert:
     """Generate the encoder that takes a message of this class apart into `[kind, version, fields]`."""
     source = _EncoderSource(kinds)
     kind, version = source.bind(kinds[cls].kind), source.bind(kinds[cls].version)
+    if kinds[cls].level > MINIMUM_LEVEL:
+        source.line(f"{source.bind(GATE.require)}({kinds[cls].level})")
     source.line(f"return [{kind}, {version}, {source.fields(cls, 'record')}]")
     return source.function("record")
 
@@ -137,8 +141,11 @@ class _EncoderSource(_Source):
     def fields(self, cls: type, record: str) -> str:
         with self.inline(cls) as fields:
             values = f"[{', '.join([self._value(hint, f'{record}.{name}') for name, hint in fields])}]"
-        defaults = _raw_defaults(cls, self._kinds)
-        return f"{self.bind(_without_defaults)}({values}, {self.bind(defaults)})" if defaults else values
+        if defaults := _raw_defaults(cls, self._kinds):
+            values = f"{self.bind(_without_defaults)}({values}, {self.bind(defaults)})"
+        if max(levels := field_levels(cls), default=0) > MINIMUM_LEVEL:
+            values = f"{self.bind(_gated_fields)}({values}, {self.bind(levels)})"
+        return values
 
     def default(self, hint: Any, value: Any) -> Any:
         """Return a field's default as msgpack would read it back."""
@@ -161,7 +168,10 @@ class _EncoderSource(_Source):
             items = value if converted == item else f"[{converted} for {item} in {value}]"
             return items if origin is tuple else f"sorted({items})"
         if issubclass(hint, Enum):
-            return f"{value}._value_"  # `.value` would cost two calls
+            raw = f"{value}._value_"  # `.value` would cost two calls
+            if max((levels := member_levels(hint)).values(), default=0) > MINIMUM_LEVEL:
+                return f"{self.bind(_gated_member)}({raw}, {self.bind(levels)})"
+            return raw
         if hint in self.inlining:
             return f"{self.bind(_lazy_converter(lambda: _build_fields_encoder(hint, self._kinds)))}({value})"
         if _is_record(hint):
@@ -306,6 +316,20 @@ def _without_defaults(fields: list[Any], defaults: list[Any]) -> list[Any]:
             break
         fields.pop()
     return fields
+
+
+def _gated_fields(fields: list[Any], levels: list[int]) -> list[Any]:
+    """Return a record's fields if the mesh has reached the level of the last one, which is the newest."""
+    if fields and levels[len(fields) - 1] > MINIMUM_LEVEL:
+        GATE.require(levels[len(fields) - 1])
+    return fields
+
+
+def _gated_member(value: Any, levels: Mapping[Any, int]) -> Any:
+    """Return the value of an enumeration's member if the mesh has reached its level."""
+    if levels.get(value, 0) > MINIMUM_LEVEL:
+        GATE.require(levels[value])
+    return value
 
 
 def _with_defaults(fields: Any, count: int, defaults: list[Any]) -> Any:

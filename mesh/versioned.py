@@ -4,8 +4,8 @@ A message is `[kind, version, [field, …]]`. Fields are positional and are vali
 so no value of a wrong type or size reaches a state machine. A nested dataclass that is not a message is written as just
 its fields.
 
-A new trailing field is declared with `mesh.added_fields.added`. Any other change needs a higher version. Newer code
-reads older versions through `upgrades`, and older code raises `UpgradeNeeded` for a newer version.
+A new trailing field is declared with `mesh.added_fields.added`, and any other change needs a new kind; `mesh.levels`
+holds both back during an upgrade. Older versions of a kind are read through `upgrades`.
 
 Encoding is canonical (sets are sorted), so equal values give equal bytes, which can be signed or hashed.
 
@@ -87,20 +87,23 @@ class Codec:
         version: int = 1,
         upgrades: Mapping[int, Upgrade] | None = None,
         downgrades: Mapping[int, Upgrade] | None = None,
+        *,
+        level: int = 0,
     ) -> Callable[[type[T]], type[T]]:
         """Return a class decorator that registers a frozen dataclass as a message with this wire name and version.
 
         Args:
             kind: The stable name, unique in this codec.
-            version: Must be increased when the fields change, except by `added`.
+            version: The version of its format, which is written with each message.
             upgrades: For each older version, a function that converts its raw fields to those of the next version.
             downgrades: For `encode_oldest`, the inverse of each upgrade that does more than append fields.
+            level: The feature level that added the kind. It is not encoded until the mesh has reached that level.
         """
 
         def register(cls: type[T]) -> type[T]:
             if kind in self._by_kind:
                 raise AssertionError(f"message kind {kind!r} is taken by {self._by_kind[kind].cls}")
-            entry = Kind(cls, kind, version, dict(upgrades or {}), self._encode_first, self._decode_first(cls))
+            entry = Kind(cls, kind, version, dict(upgrades or {}), self._encode_first, self._decode_first(cls), level)
             self._by_kind[kind] = entry
             self._by_class[cls] = entry
             if downgrades:

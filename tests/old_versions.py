@@ -24,6 +24,9 @@ THIRD_RELEASE = "354acc73ade5f16da3532b186a085c57570ffb23"
 FOURTH_RELEASE = "aafe687d86652969dd06d27042c6ba6c3a92bcc6"
 """The commit of version 0.3.0, at feature level 30, that wrote its fixtures."""
 
+LAST_RELEASE, LAST_VERSION = "ec103fb00599d83b9f6d8a3ff98d31f6761317c9", "0.3.0"
+"""The only release that runs in one mesh with the current version."""
+
 BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 """The last program that knows nothing of buckets."""
 

@@ -10,7 +10,7 @@ from cli.commands.app_uses import describe_networks
 from cli.options import client_of, common, verbose
 from cli.versions import mismatch_warning, version_fields
 from daemon.client import too_old
-from daemon.version import MINIMUM_LEVEL
+from mesh.levels import MINIMUM_LEVEL
 
 if TYPE_CHECKING:
     from daemon.documents.status import Front, NodeCounts, Outage, PartTimeCopy, Quorum, SeenNode, Status, Tolerance

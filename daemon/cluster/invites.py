@@ -25,9 +25,6 @@ from mesh.transports.address import is_url, parse_address
 PINS_MAX = 3
 SECRET_BYTES = 16
 
-UNTRUSTED_LEVEL = 5
-"""The first feature level at which all members support untrusted nodes."""
-
 
 def check_invite(*, uses: int, life_ms: int) -> None:
     """Raise UsageError if an invite's uses or lifetime exceed the limits.
@@ -48,19 +45,11 @@ def make_invite(
     Only the token contains the secret. The expiry time is set when the entry is applied.
 
     Raises:
-        UnavailableError: This node is not in its local cluster state yet, or the invite is for an untrusted node and
-            some member's version does not support those.
+        UnavailableError: This node is not in its local cluster state yet.
     """
     secret, invite = new_invite(core.identity.node_id, uses=uses, labels=labels, trusted=trusted)
     state = core.ledger.state
     mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
-    if not trusted and state.mesh is not None and state.mesh.feature_level < UNTRUSTED_LEVEL:
-        raise UnavailableError(
-            "this mesh cannot accept untrusted nodes yet",
-            why="some nodes run an older version that would trust them",
-            hint="upgrade all nodes",
-            code="upgrade-needed",
-        )
     # An untrusted node has no links to other untrusted nodes, so it could join through one but never connect.
     gateways = _untrusted_gateways(core) if trusted else ()
     token = shortened(InviteToken(mesh_id, invite.token_id, secret, tuple(_pins(core, gossip)), gateways))

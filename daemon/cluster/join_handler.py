@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 
 import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import AddInvite, Admit
-from consensus.ledger.records import PART_TIME_LEVEL, BootMark, Member, MemberStatus
+from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.cluster.invites import new_invite
-from daemon.cluster.level_check import require_level
 from daemon.cluster.membership import WELCOME, Welcome, members_for_untrusted, own_shares
-from daemon.config.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError, UnavailableError
 from mesh.names import MeshId, NodeId
@@ -80,12 +77,9 @@ class JoinHandler:
 
     async def _admit(self, request: VerifiedJoin, deadline: float) -> bytes:
         state = self._ledger.state
-        addresses = addresses_at_level(request.profile.addresses, state.mesh.feature_level if state.mesh else 0)
-        member = member_of(replace(request.profile, addresses=addresses), request.node_id)
+        member = member_of(request.profile, request.node_id)
         invite = state.invites.get(request.token_id)
         is_trusted = invite is not None and invite.trusted
-        if is_trusted and not member.may_vote and member.node_id not in state.members:
-            require_level(state, PART_TIME_LEVEL, "cannot join as a part-time node")
         shares = self._keys.shares_for(state.keys, member.public_key, member.node_id) if is_trusted else ()
         committed = await self._ledger.propose(Admit(request.token_id, member, shares), deadline=deadline)
         with trio.fail_after(max(0.0, deadline - trio.current_time())):

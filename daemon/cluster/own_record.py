@@ -21,17 +21,15 @@ from daemon.local.node_usage import CpuUse
 from daemon.local.shares import ShareWatch
 from daemon.version import VERSION
 from gossip.record import (
-    API_URL_LEVEL,
     CONDITION_BYTES_MAX,
     CONDITIONS_MAX,
-    EXPOSE_LEVEL,
-    PRESSURE_LEVEL,
     NodeRecord,
     ReplicaPressure,
     ReplicaReport,
 )
 from mesh.added_fields import at_level
 from mesh.errors import ExhaustedError
+from mesh.levels import MINIMUM_LEVEL
 from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent.memory_gauge import MemoryGauge
@@ -40,8 +38,7 @@ from scheduler.agent.replica import Replica
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.retention import needed_bundles
-from scheduler.manifest.container_spec import ARCHITECTURES, CONTAINERS_LEVEL
-from scheduler.manifest.manifest import APPS_LEVEL, DEFAULTS_LEVEL, SERVICES_LEVEL
+from scheduler.manifest.container_spec import ARCHITECTURES
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.machine_hosts import ipv4_hosts, ipv6_hosts
 from scheduler.runtimes.sandbox import SandboxLevel
@@ -162,15 +159,13 @@ class OwnRecord:
             self._why_no_containers = self._check_containers()[:WHY_CHARACTERS_MAX]
 
     async def _measure_pressure(self) -> None:
-        mesh = self._ledger.state.mesh
-        if mesh is None or mesh.feature_level < PRESSURE_LEVEL or not (replicas := self._replicas()):
+        if not (replicas := self._replicas()):
             self._gauge, self._memory, self._pressures = None, None, ()
             return
         if self._gauge is None or self._memory is None:
             self._gauge, self._memory = PressureGauge(), MemoryGauge()
         self._pressures = await self._gauge.measure(replicas)
-        if mesh.feature_level >= DEFAULTS_LEVEL:
-            await self._memory.measure(replicas)
+        await self._memory.measure(replicas)
 
     def _publish(self, record: NodeRecord) -> None:
         """Publish the gossip record. If it is too large, log an event; the other nodes keep the previous record."""
@@ -184,9 +179,10 @@ class OwnRecord:
         state = self._ledger.state
         member = state.members.get(self._node_id)
         leader = self._ledger.leader
-        level = state.mesh.feature_level if state.mesh else 0
         quota = node_quota()
         capacity = node_capacity(quota)
+        # Use the five-minute average, because the replicas that are placed by it run for hours.
+        load_percent = self._cpu.load_percent(quota)
         record = NodeRecord(
             node_id=self._node_id,
             boot_counter=self._boot_counter,
@@ -200,34 +196,30 @@ class OwnRecord:
             cpus=capacity.cpus,
             memory_bytes=capacity.memory_bytes,
             disk_free_bytes=shutil.disk_usage(self._config.home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
-            load_percent=0,
+            load_percent=load_to_publish(load_percent, self._last.load_percent if self._last else None),
             takes_apps=self._sandbox != "none" or self._config.unsandboxed,
             sandbox=self._sandbox,
             ledger_index=state.applied // INDEX_STEP * INDEX_STEP,
             leader=leader or "",
             bundles=self._bundles_to_publish(),
             replicas=self._reports() if self._memory is None else tuple(map(self._memory.with_memory, self._reports())),
-            # Older nodes cannot read a record that has these fields.
-            programs=self._programs if level >= APPS_LEVEL else (),
-            api_url=api_origin(self._config, self._addresses) if level >= API_URL_LEVEL else "",
+            programs=self._programs,
+            api_url=api_origin(self._config, self._addresses),
             pressures=self._pressures,
-            conditions=(*self._battery, *self._conditions) if level >= PRESSURE_LEVEL else (),
-            why_no_services=self._why_no_services if level >= SERVICES_LEVEL else "",
+            conditions=(*self._battery, *self._conditions),
+            why_no_services=self._why_no_services,
             shares=self.shares.offered,
+            expose=exposure_of(self._config),
+            is_ingress_open=is_ingress_open(self._config, self._addresses),
+            is_dns_open=dns_clients(self._config) is None,
+            https_address=self._addresses.get("https", ""),
+            hosts=self._hosts(),
         )
-        if self._check_containers is not None and level >= CONTAINERS_LEVEL:
+        if self._check_containers is not None:
             machine = os.uname().machine
             architecture = ARCHITECTURES.get(machine, machine)
             record = replace(record, architecture=architecture, why_no_containers=self._why_no_containers)
-        if level >= EXPOSE_LEVEL:
-            is_open = is_ingress_open(self._config, self._addresses)
-            record = replace(record, expose=exposure_of(self._config), is_ingress_open=is_open)
-            record = replace(record, is_dns_open=dns_clients(self._config) is None)
-            record = replace(record, https_address=self._addresses.get("https", ""), hosts=self._hosts())
-        # Use the five-minute average, because the replicas that are placed by it run for hours.
-        load_percent = self._cpu.load_percent(quota)
-        load_percent = load_to_publish(load_percent, self._last.load_percent if self._last else None)
-        return at_level(replace(record, load_percent=load_percent), level)
+        return at_level(record, state.mesh.feature_level if state.mesh else MINIMUM_LEVEL)
 
     def _hosts(self) -> tuple[bytes, ...]:
         """Return the addresses at which the apps of other nodes could reach this node's ingress."""

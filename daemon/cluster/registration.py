@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 
 import trio
 
@@ -24,12 +23,10 @@ from daemon.cluster.level_hold import forget_foreign_hold, wait_released
 from daemon.cluster.origin import original_fingerprint, record_origin
 from daemon.cluster.quarantine import quarantined_states
 from daemon.cluster.rejoin import MemberSettings, as_admitted, forget_drained
-from daemon.config.addresses import addresses_at_level
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from mesh.transports.address import URLS_LEVEL
 
 SILENT_WAIT_S = 1.0
 """The time for which startup waits silently before it prints "waiting for a quorum"."""
@@ -135,19 +132,13 @@ class Registration:
             stop_with(error)
 
     async def _announce(self, ledger: Ledger, change_signal: ChangeSignal) -> None:
-        """Record this start's settings in the ledger. A gateway's URL waits until all members understand URLs."""
-        addresses = self._settings.addresses
-        supported = addresses_at_level(addresses, _level_of(ledger))
-        await announce(ledger, self._me, replace(self._settings, addresses=supported), change_signal)
+        """Record this start's settings in the ledger, and its own feature level once an upgrade's hold has ended."""
+        await announce(ledger, self._me, self._settings, change_signal)
         self._decided.set()
         await trio.to_thread.run_sync(forget_drained, self._home)
         if self._settings.feature_level < FEATURE_LEVEL:
             await wait_released(self._home.root)
             await announce(ledger, self._me, MemberSettings(), change_signal)
-        if supported != addresses:
-            while _level_of(ledger) < URLS_LEVEL:
-                await change_signal.wait_after(change_signal.count)
-            await announce(ledger, self._me, MemberSettings(addresses), change_signal)
 
     async def wait(self, ledger: Ledger, report_waiting: Callable[[str], None]) -> None:
         """Wait until this boot is registered or is stopping. The wait is bounded, because there may be no quorum."""
@@ -184,7 +175,3 @@ class Registration:
                 f"recover`, which discards changes that only this node held){kept}"
             )
         return "no quorum yet: this node keeps trying to register with the mesh"
-
-
-def _level_of(ledger: Ledger) -> int:
-    return ledger.state.mesh.feature_level if ledger.state.mesh else 0

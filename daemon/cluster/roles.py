@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
+from consensus.ledger.records import Member, MemberStatus
 from gossip.events import Observation
 from mesh.names import NodeId
 
@@ -98,7 +98,5 @@ def join_notice(members: Collection[Member], joined: NodeId) -> str:
         )
     if not me.is_part_time:
         return ""
-    if old := sorted(member.name for member in trusted if member.feature_level < PART_TIME_LEVEL):
-        return f"uploads still depend on this part-time node until you upgrade {', '.join(old)}"
     copies = f"; {others[0]} acknowledges writes with one copy" if len(others) == 1 else ""
     return f"this node is part-time: it keeps an extra copy of the data, and nothing waits for it{copies}"

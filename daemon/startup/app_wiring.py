@@ -6,6 +6,7 @@ already answering its peers.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import fields
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,6 +15,7 @@ import trio
 
 from daemon.api.app import Api
 from daemon.api.cluster import system
+from daemon.api.feature import Feature
 from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.dns.service import DnsService
@@ -78,6 +80,7 @@ from daemon.sql.sql_salt import SqlSalt
 from daemon.sql.tunnel_server import TunnelServer
 from daemon.startup.features import FEATURES, OPERATIONS
 from daemon.startup.mesh_components import MeshComponents
+from daemon.startup.minimum_level import EARLY_FEATURES, MinimumLevelGate
 from daemon.startup.storage_wiring import StorageServices
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.messages import HttpRefused
@@ -118,10 +121,10 @@ READMISSION_S = 10.0
 
 
 class AppServices:
-    """A running node's app, file, SQL and API services. They are idle until `start_apps` and `start_api` are called."""
+    """A running node's app, file, SQL and API services. They are idle until their `start_` methods are called."""
 
-    def __init__(self, mesh: MeshComponents, confinement: Confinement) -> None:
-        self._mesh = mesh
+    def __init__(self, mesh: MeshComponents, confinement: Confinement, gate: MinimumLevelGate) -> None:
+        self._mesh, self._gate = mesh, gate
         self._me = mesh.identity.node_id
         self._confinement = confinement
         self._headroom = Headroom(
@@ -167,7 +170,8 @@ class AppServices:
         self._make_features()
         services = self._make_services(mesh)
         self._api = Api(services, OPERATIONS, services.audit)
-        self._ingress.set_hooks(asgi_handler(self._api))
+        self._guarded_api = gate.guard(self._api)
+        self._ingress.set_hooks(asgi_handler(self._guarded_api))
         self.shutdown = Shutdown(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
@@ -227,7 +231,7 @@ class AppServices:
     def _ingress_refusal(self) -> HttpRefused | None:
         if self._runs_apps:
             return self._headroom.refusal()
-        why = "the mesh has not readmitted it yet"
+        why = "the mesh has not readmitted it yet" if self._gate.is_level_reached else self._gate.refusal().why
         return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
 
     def ingress_notices(self) -> list[str]:
@@ -237,17 +241,29 @@ class AppServices:
             notices.append(f"warning: {exposure['warning']}")
         return [*notices, *setting_notices(mesh.config)]
 
+    async def start_stores(self, nursery: trio.Nursery) -> None:
+        """Start the chunk store and the SQL process, which also run below the minimum feature level."""
+        await nursery.start(self._storage.run)
+        nursery.start_soon(self._database.run)
+        self._start_tasks(each for each in FEATURES if each.name in EARLY_FEATURES)
+
+    async def start_features(self, nursery: trio.Nursery) -> None:
+        """Start the S3 server and the optional features."""
+        self._start_tasks(each for each in FEATURES if each.name not in EARLY_FEATURES)
+        self.shutdown.servers.append(await nursery.start(self._s3.run, self._mesh.listeners.s3))
+
+    def _start_tasks(self, features: Iterable[Feature]) -> None:
+        for feature in features:
+            for name, work in feature.tasks.items():
+                self._mesh.tasks.start(name, work(self._api.services))
+
     async def start_api(self, nursery: trio.Nursery) -> None:
-        """Start the API, S3 and SQL servers, the file store and the optional features."""
+        """Start the API's servers."""
         # until the node is readmitted, peers may be able to connect only through the ingress port
         if self._mesh.config.network.public_url:
             await self._start_ingress(nursery)
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
-        await nursery.start(self._storage.run)
-        for feature in FEATURES:
-            for name, work in feature.tasks.items():
-                self._mesh.tasks.start(name, work(self._api.services))
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners
@@ -256,15 +272,15 @@ class AppServices:
         http = [trio_listener(listeners.http)]
         limits, room = for_api(self._mesh.config.limits), self._headroom
         by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_memory_low=room.is_tight)
-        server = await nursery.start(by_tcp, self._api, http)
+        server = await nursery.start(by_tcp, self._guarded_api, http)
         self._mesh.refusals.ask_http(server.statistics)
         self._mesh.refusals.ask_http(self._ingress.http_statistics)
         self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
-        unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
-        self.shutdown.servers += [server, unix, await nursery.start(self._s3.run, listeners.s3)]
-        nursery.start_soon(self._database.run)
+        by_socket = partial(serve_asgi, limits=FOR_OWNER)
+        unix = await nursery.start(by_socket, self._guarded_api, [trio_listener(listeners.unix)])
+        self.shutdown.servers += [server, unix]
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         self._mesh.refusals.ask_limits(self._database.limits_hit)
         self._mesh.refusals.ask_reached(self._database.limits_reached)

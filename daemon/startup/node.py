@@ -37,6 +37,7 @@ from daemon.cluster.founding import founding_entry, new_mesh_id
 from daemon.cluster.join_handler import JoinHandler, secret_handler
 from daemon.cluster.joining import identity_of, join_notices, load_or_join
 from daemon.cluster.ledger_sync import LedgerSync
+from daemon.cluster.level_check import level_notice
 from daemon.cluster.membership import MeshFile, has_trusted_peers, trusted_peers
 from daemon.cluster.registration import LOG_MISSING_NOTICE, Registration
 from daemon.cluster.rejoin import member_settings_of
@@ -58,11 +59,13 @@ from daemon.monitoring.events.ledger_events import LedgerEvents
 from daemon.secrets.bucket_keys import reseal
 from daemon.secrets.keys import GOSSIP, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.startup.minimum_level import MinimumLevelGate, check_hold
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.encryption import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
 from mesh.errors import FencedError, FreecloudError
 from mesh.faults import Isolation
+from mesh.levels import GATE
 from mesh.link.hello import Hello
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -101,6 +104,7 @@ class Node:
         self._change_signal = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
+        self._gossip_started = trio.Event()  # used only if the node may have a clone
         self._shutdown_reason = ShutdownReason.PERMANENT
         self._failure: FreecloudError | None = None
         self._serving: AppServices | None = None
@@ -130,11 +134,16 @@ class Node:
                 await nursery.start(self._gossip.run, self._listeners.gossip)
             serving = self._serving = await self._prepare_serving()
             if self._registration.may_have_clone:
-                nursery.start_soon(self._start_once_registered, serving, nursery)
+                nursery.start_soon(self._start_gossip_once_registered, nursery)
+            await serving.start_stores(nursery)
+            if self._gate.is_level_reached:
+                await self._start_features(serving, nursery)
             else:
-                await serving.start_apps(nursery)
+                nursery.start_soon(self._start_features, serving, nursery)
             await serving.start_api(nursery)
             await self._registration.wait(self._ledger, self._ready.waits)
+            if self._registration.boot_applied.is_set() and not self._stop.is_set():
+                await self._gate.wait_briefly()
             self._ledger_events.begin()
             if not self._stop.is_set():
                 self._report_ready(serving)
@@ -149,6 +158,7 @@ class Node:
     async def _open_state(self) -> None:
         """Open the Raft log and the state files, increment the boot counter, and load the mesh file or join a mesh."""
         home = self._home
+        check_hold(home.root)
         self._log = await trio.to_thread.run_sync(
             lambda: LogStore.open(RealDisk(home.log), self.identity.derive_key("log"), random_bytes=os.urandom)
         )
@@ -283,6 +293,8 @@ class Node:
             clone_guard=self._registration.clone_guard,
             state=self._ledger_events.new_state([self._index, self._store]),
         )
+        self._gate = MinimumLevelGate(self._ledger)
+        GATE.follow(self._mesh_level)
         self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stalls})
         self._refusals.ask_reached(lambda: self._ledger.status().limit_hits)
         self._peers.join_handler = JoinHandler(self._ledger, self.identity, self._keys)
@@ -315,6 +327,10 @@ class Node:
             moved_after_s=self._config.limits.files_repair_after_s,
             note=lambda kind, text: self._events.add(kind, with_names(text, self._ledger.state.members)),
         )
+
+    def _mesh_level(self) -> int | None:
+        mesh = self._ledger.state.mesh
+        return None if mesh is None else mesh.feature_level
 
     def _make_groups(self) -> None:
         registration = self._registration
@@ -421,7 +437,7 @@ class Node:
             stop=self._request_stop,
             is_ending=self._stop.is_set,
         )
-        serving = AppServices(mesh, self._confinement)
+        serving = AppServices(mesh, self._confinement, self._gate)
         self._server.complete()
         return serving
 
@@ -432,11 +448,25 @@ class Node:
         for line in self._confinement.report.log_lines():
             self._events.add("node.sandbox", line)
 
-    async def _start_once_registered(self, serving: AppServices, nursery: trio.Nursery) -> None:
-        """Start gossip and apps once this boot is registered, which rules out a conflict with a clone of the node."""
+    async def _start_gossip_once_registered(self, nursery: trio.Nursery) -> None:
+        """Start gossip once this boot is registered, which rules out a conflict with a clone of the node."""
         await self._registration.boot_applied.wait()
         await nursery.start(self._gossip.run, self._listeners.gossip)
+        self._gossip_started.set()
+
+    async def _start_apps_once_registered(self, serving: AppServices, nursery: trio.Nursery) -> None:
+        await self._gossip_started.wait()
         await serving.start_apps(nursery)
+
+    async def _start_features(self, serving: AppServices, nursery: trio.Nursery) -> None:
+        """Start apps, S3 and the optional features, once the mesh is at a feature level that they can use."""
+        await self._gate.wait_for_level()
+        if self._registration.may_have_clone:
+            nursery.start_soon(self._start_apps_once_registered, serving, nursery)
+        else:
+            await serving.start_apps(nursery)
+        await serving.start_features(nursery)
+        self._gate.opened.set()
 
     # --- readiness and shutdown ---------------------------------------------------------------------------------
 
@@ -444,6 +474,8 @@ class Node:
         notices = [*self._listeners.notices, *self._restart_notices, *self._join_notices]
         notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.ingress_notices()]
         if notice := self._registration.notice():
+            notices.append(notice)
+        if notice := level_notice(self._ledger.state, self.identity.node_id, self._peers.linked()):
             notices.append(notice)
         self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)
         # Objects created during startup are long-lived. Scanning them in every full garbage collection would block the

@@ -11,6 +11,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
+from mesh.levels import MINIMUM_LEVEL
 from mesh.link.close_reason import RejectedByPeer, read_close_reason
 from mesh.link.framing import HELLO_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.names import MeshId, NodeId
@@ -43,6 +44,7 @@ class Hello:
 
 
 FOREIGN = "link.foreign"
+TOO_OLD = "link.too-old"
 
 
 @dataclass(slots=True)
@@ -64,7 +66,8 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Hello
 
     Raises:
         RejectedByPeer: The peer knows this node and has rejected it permanently.
-        RefusedError: The peer does not know this node (`UNKNOWN_PEER`), or belongs to another mesh (`link.foreign`).
+        RefusedError: The peer does not know this node (`UNKNOWN_PEER`), belongs to another mesh (`FOREIGN`), or runs
+            a version that is too old (`TOO_OLD`).
         UnreachableError: The connection ended.
         ProtocolError: The first frame is not a valid hello, or names another node.
     """
@@ -90,4 +93,7 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Hello
         raise ProtocolError("the peer's node id does not match its certificate")
     if hello.mesh_id != own.mesh_id:
         raise RefusedError("the peer belongs to another mesh", why=hello.mesh_id, code=FOREIGN)
+    if hello.feature_level < MINIMUM_LEVEL:
+        why = f"it supports feature level {hello.feature_level}, and this version needs {MINIMUM_LEVEL}"
+        raise RefusedError("the peer's version is too old", why=why, hint="upgrade that node", code=TOO_OLD)
     return HelloResult(hello, decoder, frames[1:])

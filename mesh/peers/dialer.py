@@ -11,7 +11,7 @@ import trio
 from mesh.errors import FreecloudError, UnreachableError
 from mesh.link.bulk_conn import BulkConnection, start_bulk
 from mesh.link.close_reason import RejectedByPeer
-from mesh.link.hello import FOREIGN
+from mesh.link.hello import FOREIGN, TOO_OLD
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.names import NodeId, Role
@@ -39,7 +39,7 @@ GATEWAY_LINKS_MAX = 16
 
 def is_final(error: FreecloudError) -> bool:
     """Return whether a handshake error is a rejection that trying the peer's other addresses or relays cannot fix."""
-    return isinstance(error, RejectedByPeer) or error.stable_code in (UNKNOWN_PEER, FOREIGN, REJECTED)
+    return isinstance(error, RejectedByPeer) or error.stable_code in (UNKNOWN_PEER, FOREIGN, TOO_OLD, REJECTED)
 
 
 class PeerPaths:

@@ -14,11 +14,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.acceptance.test_mixed_versions import older
 from tests.e2e.certificates import Authority
 from tests.e2e.cluster import Daemon, cluster, freecloud, wait_until
 from tests.e2e.isolation import ADDRESS, is_apart
-from tests.old_versions import RELEASED
 
 NAME = "cloud.test"
 WILDCARD = ("--http", "0.0.0.0:0")
@@ -104,11 +102,8 @@ def failed_findings(node: Daemon) -> list[str]:
     return [each["text"] for each in findings if not each["ok"] and "certificate" in each["text"]]
 
 
-@pytest.mark.parametrize("version", ["current", "released"])
-def test_a_token_pins_the_node_by_address_and_by_name(node, tmp_path, version):
+def test_a_token_pins_the_node_by_address_and_by_name(node, tmp_path):
     environment = {"FREECLOUD_TOKEN": token_of(node)}
-    if version == "released":
-        environment |= older(tmp_path / "released", RELEASED)
     for host in (ADDRESS, NAME):
         url = f"https://{host}:{port_of(node)}"
         done = freecloud("status", "--json", "--node", url, extra=environment, prefix=resolving(tmp_path))
@@ -244,21 +239,3 @@ def test_a_restart_warns_about_an_expired_or_missing_certificate_and_goes_on(mes
     assert served_fingerprint(node, node.home / "api-cert.pem")
     fixed = authority.issue("expired", NAME)
     wait_until("it is served", lambda: served_fingerprint(node, authority.root) == fixed.fingerprint)
-
-
-@pytest.mark.nightly
-def test_a_released_node_reads_the_records_of_new_nodes_and_keeps_its_pins(mesh, tmp_path):
-    mesh.environment = older(tmp_path / "released", RELEASED)
-    old = mesh.add(*WILDCARD)
-    environment = {"FREECLOUD_TOKEN": token_of(old), **mesh.environment}
-    mesh.environment = {}
-    new = mesh.add(*WILDCARD, "--names", NAME)
-    wait_until("both see both", lambda: mesh.alive(old) == mesh.alive(new) == 2)
-    assert [row["api_url"] for row in new.client.get("/v1/nodes")["nodes"]] == [None, None]
-    old.destroy()
-    old.environment = {}
-    assert old.up().status == 0
-    url = f"https://{NAME}:{port_of(new)}"
-    wait_until("the name is gossiped", lambda: old.client.get("/v1/nodes/n2")["api_url"] == url)
-    done = freecloud("status", "--node", f"https://{ADDRESS}:{port_of(old)}", extra=environment)
-    assert done.status == 0, done.err

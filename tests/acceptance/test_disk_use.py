@@ -11,16 +11,12 @@ import pytest
 
 from bench.meshes import scratch
 from tests.acceptance.test_dockerfile_builds import buildah_mirror
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e import images, registry
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.isolation import is_apart
-from tests.e2e.managed_postgres import connect, wait_for_copies
-from tests.old_versions import THIRD_RELEASE
 from tests.tools import image_homes, restic
 from tests.tools.backup_homes import run
 from tests.tools.package_index import package_index
-from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.schema_check import misfits_printed
 
 MIB = 1 << 20
@@ -155,28 +151,3 @@ def test_only_a_prune_with_all_deletes_the_images_of_older_releases(tmp_path: Pa
         run(node, "apps", "rollback", "web", "--to", "1")
         assert printed(node, "disk prune", "--all")["image_bytes"] > 0
         assert "is no longer stored" in node.run("apps", "rollback", "web", "--to", "2").err
-
-
-@pytest.mark.nightly
-@pytest.mark.deadline(600)
-def test_an_older_node_is_named_and_segments_end_early_until_it_is_upgraded(tmp_path: Path) -> None:
-    def archive_timeout() -> str:
-        with connect(new) as session:
-            return session.execute("SHOW archive_timeout").fetchone()[0]
-
-    with scratch() as folder, cluster(folder) as mesh:
-        use_released_version(mesh, tmp_path, THIRD_RELEASE)
-        mesh.environment |= mirror_environment()
-        new, old = mesh.start(2)
-        upgrade(new)
-        mesh.settle()
-        usage = printed(new, "disk")
-        assert [each["node"] for each in usage["nodes"]] == [new.name]
-        assert [(each["node"], each["reason"]) for each in usage["unanswered"]] == [(old.name, "older")]
-        run(new, "db", "postgres", "create", "first")
-        wait_for_copies(mesh, 2)
-        assert archive_timeout() == "10min"
-        upgrade(old)
-        wait_for_copies(mesh, 2)
-        wait_until("the daemon archives in parts", lambda: archive_timeout() == "0")
-        assert len(printed(old, "disk")["nodes"]) == 2

@@ -9,14 +9,13 @@ import pytest
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL
 from tests.acceptance import test_third_release
+from tests.acceptance.test_released_mesh import levels, upgrade, use_released_version
 from tests.acceptance.test_released_mesh import mesh as mesh
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
-from tests.acceptance.test_second_release import levels
 from tests.acceptance.test_third_release import add_row, check_rows, environment, wait_serving
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.knot import needs_knot
 from tests.e2e.managed_postgres import wait_for_copies
-from tests.old_versions import FOURTH_RELEASE
+from tests.old_versions import FOURTH_RELEASE, LAST_RELEASE
 from tests.tools import mesh_homes, owner_homes, postgres_mirror, server_homes
 from tests.tools.backup_homes import run
 from tests.tools.server_homes import NOTE, WITH_VOLUMES
@@ -38,7 +37,7 @@ def check_apps(node: Daemon) -> None:
 
 
 def test_a_rolling_upgrade_keeps_everything(mesh: Cluster, tmp_path: Path) -> None:
-    use_released_version(mesh, tmp_path, FOURTH_RELEASE)
+    use_released_version(mesh, tmp_path, LAST_RELEASE)
     mesh.environment |= environment()
     if postgres_mirror.missing_packages(server_homes.packages_of(FOURTH_RELEASE)):
         pytest.skip("needs the packages that the stored mesh has pinned: run `make postgres`")

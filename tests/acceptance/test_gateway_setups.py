@@ -14,10 +14,8 @@ import pytest
 
 from tests.acceptance.test_domains import get
 from tests.acceptance.test_gateways import deploy
-from tests.acceptance.test_mixed_versions import older, upgrade
 from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.pebble import needs_pebble, pebble, wait_for_certificate
-from tests.old_versions import RELEASED
 
 pytestmark = pytest.mark.nightly
 
@@ -56,19 +54,3 @@ def test_a_gateway_gets_a_certificate_for_its_host_and_presents_none_of_a_privat
         assert private.value.args == unknown.value.args
         assert node.run("domains", "add", GATEWAY, "--app", "shop").status == 0
         assert node.client.get("/v1/apps/shop")["urls"][0] == f"{url}/"
-
-
-def test_the_url_is_recorded_once_all_nodes_understand_it(mesh: Cluster, tmp_path: Path) -> None:
-    mesh.environment = older(tmp_path / "older", RELEASED)
-    first, second = mesh.start(2)
-    url = f"http://{second.addresses['ingress']}"
-    second.destroy()
-    second.environment = {}
-    assert any("upgrade all nodes" in notice for notice in second.up("--public-url", url).json["notices"])
-    wait_until("both see both", lambda: mesh.alive(first) == mesh.alive(second) == 2)
-    assert first.run("secrets", "set", "STILL_WORKS", stdin="x").status == 0
-    assert "ws://" not in first.run("nodes", "list", "--json").out
-    upgrade(first)
-    wait_until("the level has risen", lambda: first.status()["mesh"]["feature_level"] >= 15)
-    deploy(first, "shop", "public: true")
-    wait_until("the URL is known", lambda: f"{url}/apps/shop/" == first.client.get("/v1/apps/shop")["urls"][0])

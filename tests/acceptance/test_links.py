@@ -7,10 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import cluster, freecloud, wait_until
+from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.namespaces import missing, network_cluster
-from tests.old_versions import RELEASED, NoHistory, unpack
-from tests.tiers import missing_data
 
 pytestmark = pytest.mark.nightly
 
@@ -46,25 +44,6 @@ def test_links_of_other_nodes_are_listed_and_a_stalled_node_is_named(folder):
         done = first.run("nodes", "links")
         assert done.out.splitlines()[1].split()[:3] == ["n1", "n2", "direct"]
         assert "no response from n3" in done.err
-
-
-def test_an_older_node_is_named_and_not_asked(folder, tmp_path):
-    with cluster(folder) as mesh:
-        try:
-            mesh.environment = unpack(tmp_path / "released", RELEASED)
-        except NoHistory as error:
-            missing_data(str(error))
-        old = mesh.add()
-        mesh.environment = {}
-        new = mesh.add()
-        wait_until("both see each other", lambda: mesh.alive(new) == 2)
-        before = old.status()["refused"]
-        answer = links(new)
-        assert (answer["reported"], answer["outdated"], answer["silent"]) == (["n2"], ["n1"], [])
-        assert relayed(answer) == {("n1", "n2"): False}
-        assert old.status()["refused"] == before
-        done = freecloud("nodes", "links", home=old.home)
-        assert (done.status, "upgrade freecloud" in done.err) == (4, True)
 
 
 @pytest.mark.root

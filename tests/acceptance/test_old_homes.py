@@ -1,7 +1,7 @@
-"""Every form in which a node has ever kept something still opens: homes as earlier programs left them.
+"""The state directories of every released feature level open whole.
 
-`tests.tools.homes` made them, and says what is in them. Much in a home is made anew when it cannot be read, and nobody
-would notice: so each part is opened by itself first, and then a daemon of today starts on all of it.
+`tests.tools.homes` made them, and describes their content. A daemon silently rebuilds much of what it cannot read, so
+each part is first opened by itself, and then the current daemon starts on all of it.
 """
 
 from __future__ import annotations
@@ -26,12 +26,9 @@ from typing import Any
 import apsw
 import pytest
 
-from consensus.fsm.parts import CHECK
-from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.state import GroupState, genesis
 from consensus.ledger import boot
 from consensus.ledger.ledger_alerts import OPENING_DUE
-from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_sleep import Phase
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import RealDisk
@@ -61,7 +58,6 @@ from query.store.tables import open_store
 from scheduler.manifest.manifest import Autoscaling, decode_manifest
 from storage.chunks.chunk_store import ChunkStore
 from storage.chunks.lmdb_index import LmdbIndex
-from storage.index.index_entries import FIRST_KEY
 from storage.index.index_rules import PART as INDEX
 from storage.index.index_rules import part_of
 from storage.index.index_tables import open_index
@@ -88,22 +84,16 @@ from tests.tools import (
     sql_homes,
     volume_homes,
 )
-from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
+from tests.tools.homes import FILES, HOMES, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
 FIXTURES = sorted(set(HOMES.glob("*.tar.xz")) - set(GUESTS))
-WITH_FILES = [fixture for fixture in (*FIXTURES, *GUESTS) if level_of(fixture) >= FILES_LEVEL]
 REKEYS = sorted(HOMES.glob("rekey-*.tar.xz"))
-
-FIRST_FORMS = [HOMES / f"{name}.tar.xz" for name in ("buckets-3-82bb9f8c7a", "buckets-3-c7fd07cf83")]
-"""The index within the ledger's snapshot, and in its first tables: see `storage.index.migrate_v1`."""
 
 RELEASES = (Path(__file__).parents[2] / "docs/compatibility.md").read_text().partition("## Releases")[2]
 RELEASED_LEVELS = [int(level) for level in re.findall(r"^\| \d+\.\d.*\| (\d+) \|$", RELEASES, re.MULTILINE)]
 
 REMOTE_ENTRY = f"remote-{s3_homes.REMOTE}"
-
-WITHIN_THE_LEDGER = ("level-2-f0b0c3c682", "buckets-3-82bb9f8c7a")
 
 
 def short(fixture: Path) -> str:
@@ -352,9 +342,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         recovered, store_id = log.recovered(LEDGER_GROUP), log.store_id
     index = open_index(home.parts / INDEX, me.derive_key(f"part:{INDEX}:{store_id.hex()}"), has_others=lambda: False)
     tables = open_store(home.parts / SQL, me.derive_key(f"part:{SQL}:{store_id.hex()}"), has_others=lambda: False)
-    has_index = FILES_LEVEL <= level_of(fixture) < GROUPS_LEVEL
-    has_tables = has_index and short(fixture) not in WITHIN_THE_LEDGER
-    assert (index.applied > 0, tables.applied > 0) == (has_tables, has_sql(fixture))
+    assert (tables.applied > 0) == has_sql(fixture)
     snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
     snapshot = snapshots.newest(LEDGER_GROUP, covering=recovered.base)
     assert snapshot is not None
@@ -368,7 +356,6 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     for entry in recovered.entries:
         if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
             state.apply(entry.index, entry.term, entry.payload)
-    assert (index.applied > 0) == has_index
     ledger: Any = SimpleNamespace(state=state)
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
@@ -410,9 +397,8 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     if has_telemetry(fixture):
         check_autoscaling_and_alert_records(state)
         check_destination_records(secrets)
-    last, is_bare = state.members[me.node_id].boot, home.boot.read_bytes().startswith(boot._MAGIC_1)
     start = boot.begin_boot(RealDisk(home.root), store_id, os.urandom)
-    assert start.follows == (() if is_bare else (last,))
+    assert start.follows == (state.members[me.node_id].boot,)
     known = load_mesh_file(home)
     assert known is not None and state.mesh is not None
     assert (known.mesh_id, known.name) == (state.mesh.mesh_id, "n1")
@@ -421,7 +407,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     tables.close_file()
 
 
-@pytest.mark.parametrize("fixture", [each for each in FIXTURES if level_of(each) >= GROUPS_LEVEL], ids=short)
+@pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_the_logs_and_files_of_groups_say_which_objects_there_are(home: Home, fixture: Path) -> None:
     with closing(OpenedHome(home.root)) as opened:
         for name, content in FILES.items():
@@ -470,7 +456,7 @@ def test_the_log_entries_of_a_restore_are_applied_again(home: Home, fixture: Pat
         part.close_file()
 
 
-@pytest.mark.parametrize("fixture", WITH_FILES, ids=short)
+@pytest.mark.parametrize("fixture", [*FIXTURES, *GUESTS], ids=short)
 def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: Home, fixture: Path) -> None:
     with closing(LmdbIndex(home.chunks / "index")) as index:
         assert index.is_current
@@ -490,10 +476,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
     node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path
 ) -> None:
     level = level_of(fixture)
-    if level >= FILES_LEVEL:
-        check_files(node, tmp_path)
-    if level >= VERSIONS_LEVEL:
-        assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear"
+    check_files(node, tmp_path)
+    assert node.run("storage", "cat", "letter.txt", "--version", "null").out == "dear"
     if has_sql(fixture):
         assert ask(node, "SELECT * FROM shown ORDER BY id", "--csv") == homes.ROWS
         assert ask(node, "SELECT id FROM kept WHERE name = 'Ada'", "--csv") == "id\n1\n"
@@ -547,57 +531,6 @@ def test_a_daemon_starts_on_it_and_has_everything(
 @pytest.mark.parametrize("fixture", list(filter(has_sql, FIXTURES)), ids=short)
 def test_a_stored_table_is_sharded_and_keeps_its_rows(node: Daemon, fixture: Path) -> None:
     homes.convert_kept([node])
-
-
-@pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
-def test_a_converted_index_has_the_rows_that_its_entries_make(home: Home, fixture: Path, tmp_path: Path) -> None:
-    """Another replica has its snapshot at another entry, or none, and comes by the entries."""
-    me = load_identity(home.identity)
-    with closing(LogStore.open(RealDisk(home.log), me.derive_key("log"), random_bytes=os.urandom)) as log:
-        entries, key = log.recovered(LEDGER_GROUP).entries, me.derive_key(f"part:{INDEX}:{log.store_id.hex()}")
-    snapshots = SnapshotStore(RealDisk(home.snapshots), me.derive_key("snapshots"), random_bytes=os.urandom)
-    snapshot = snapshots.newest(LEDGER_GROUP, covering=0)
-    assert snapshot is not None and entries[0].index == 1
-
-    def digest_of(folder: Path, payload: bytes | None) -> bytes:
-        index = open_index(folder, key, has_others=lambda: False)
-        state = LedgerState(parts=[index])
-        if payload is not None:
-            state.check(payload)
-            state.restore(payload)
-        for entry in entries:
-            if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
-                state.apply(entry.index, entry.term, entry.payload)
-        assert state.is_in_sync
-        with index.reading() as tables:
-            found = [(bucket.name, bucket.objects, bucket.key_counts) for bucket in tables.buckets()]
-        assert found == [("avocet", 0, ()), ("files", 3, ((FIRST_KEY, 3),)), ("zebra", 1, ((FIRST_KEY, 1),))]
-        index.run(CHECK, Context(state.applied + 1, entries[-1].term, 0, me.node_id))
-        view = index.take_view()
-        assert view is not None
-        digest = view.compute_digest()
-        index.close_file()
-        return digest
-
-    assert digest_of(home.parts / INDEX, snapshot[1]) == digest_of(tmp_path, None)
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("fixture", FIRST_FORMS, ids=short)
-def test_a_converted_index_goes_on_through_starts_and_new_keys(node: Daemon, fixture: Path, tmp_path: Path) -> None:
-    """Its objects do not say which key opens them, and the newest one is another after a node was removed."""
-    (tmp_path / "new.txt").write_text("of today")
-    assert node.run("storage", "upload", str(tmp_path / "new.txt"), "--bucket", "avocet").status == 0
-    homes.change_keys(node, "n3")
-    node.kill_daemon()
-    assert node.up().status == 0
-    check_files(node, tmp_path / "before")
-    wait_until("each bucket has a new key", lambda: under_old_keys(node) == len(FILES) + 2)
-    assert node.run("storage", "rekey").status == 0
-    wait_until("nothing is old", lambda: not under_old_keys(node))
-    check_files(node, tmp_path / "after")
-    assert node.run("storage", "cat", "letter.txt", "--bucket", "zebra").out == "dear zebra"
-    assert node.run("storage", "cat", "new.txt", "--bucket", "avocet").out == "of today"
 
 
 @pytest.mark.parametrize("fixture", REKEYS, ids=short)

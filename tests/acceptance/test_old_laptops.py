@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from mesh.levels import MINIMUM_LEVEL
 from tests.e2e.bank_clients import connect
-from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.groups import get
 from tests.e2e.standalone import REMOTE, bucket_of, run
 from tests.providers.double import NO_PROVIDERS
@@ -28,6 +29,10 @@ def test_a_stored_part_time_node_recovers_the_mesh(fixture: Path) -> None:
         assert (done := laptop.up()).status == 0, done.err
         assert laptop.client.get(f"/v1/nodes/{NAME}")["part_time"]
         assert "LOST" not in run(laptop, "recover", "--yes", laptop.status()["mesh"]["id"]).out
+        if homes.level_of(fixture) < MINIMUM_LEVEL:  # the lost server keeps the mesh at its old level
+            assert "`freecloud nodes remove n1`" in laptop.status()["warnings"][0]
+            run(laptop, "nodes", "remove", "n1", "--force", laptop.client.get("/v1/nodes/n1")["id"])
+            wait_until("the laptop serves", lambda: laptop.run("apps", "list").status == 0)
 
         with connect(laptop) as session:
             rows = {query: session.execute(query.encode()).fetchall() for query in homes.SHARDED_ROWS}

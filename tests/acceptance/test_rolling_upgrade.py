@@ -1,11 +1,9 @@
-"""Three nodes of each released version are upgraded by the steps of the operations guide while clients use them."""
+"""Three nodes of the last release are upgraded by hand, one at a time, while clients use them."""
 
 from __future__ import annotations
 
-import shutil
-import tempfile
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -13,28 +11,20 @@ import pytest
 
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL, VERSION
-from tests.acceptance.test_mixed_versions import older
+from mesh.levels import MINIMUM_LEVEL
+from tests.acceptance.test_released_mesh import mesh as mesh
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e.bank_clients import connect
-from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
+from tests.e2e.cluster import Cluster, Daemon, freecloud, wait_until
 from tests.e2e.file_clients import BUCKETS, Filer
 from tests.e2e.inserter import Inserter
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
-from tests.old_versions import RELEASED, SECOND_RELEASE, THIRD_RELEASE
-from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
+from tests.old_versions import LAST_RELEASE, LAST_VERSION, RELEASED
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
 
 NEW = f"{VERSION} (level {FEATURE_LEVEL})"
-
-
-@pytest.fixture
-def mesh() -> Iterator[Cluster]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    with cluster(folder) as made:
-        yield made
-    shutil.rmtree(folder, ignore_errors=True)
 
 
 def wait_for_writes(inserters: Sequence[Inserter], filers: Sequence[Filer]) -> None:
@@ -44,8 +34,9 @@ def wait_for_writes(inserters: Sequence[Inserter], filers: Sequence[Filer]) -> N
     wait_until("more uploads", lambda: sum(each.changes for each in filers) > changes + 10, limit_s=120)
 
 
-def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], version: str, level: int) -> None:
+def check_progress(new: Sequence[Daemon], old: Sequence[Daemon]) -> None:
     """Check what both versions of the command print about both versions of the daemon."""
+    version, level = LAST_VERSION, MINIMUM_LEVEL
     waiting, former = [node.name for node in old], f"{version} (level {level})"
     expected = {"feature_level": level, "target_level": FEATURE_LEVEL, "waiting_for": waiting, "outdated": []}
     for node in new:
@@ -57,8 +48,7 @@ def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], version: str, l
     done = new[0].run("nodes", "list")
     assert (done.out.count(NEW), done.out.count(former), sentence in done.err) == (len(new), len(old), True), done
     done = freecloud("status", home=old[0].home)
-    warning = "runs an older daemon" if level == 12 else f"runs {former}"  # the first release reports no level
-    assert f"the mesh is at feature level {level}" in done.out and warning in done.err, done
+    assert f"the mesh is at feature level {level}" in done.out and f"runs {former}" in done.err, done
     listed = freecloud("nodes", "list", "-v", home=old[0].home).out
     versions = Counter([version] * len(old) + [VERSION] * len(new))
     assert {each: listed.count(each) for each in versions} == versions, listed
@@ -68,13 +58,8 @@ def check_progress(new: Sequence[Daemon], old: Sequence[Daemon], version: str, l
             assert done.status == 0, done
 
 
-@pytest.mark.parametrize(
-    ("commit", "version", "level"),
-    [(RELEASED, "0.1.0", 12), (SECOND_RELEASE, "0.1.0", 21), (THIRD_RELEASE, "0.2.0", 29)],
-    ids=["first", "second", "third"],
-)
-def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh, tmp_path, commit, version, level):
-    use_released_version(mesh, tmp_path, commit)
+def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh, tmp_path):
+    use_released_version(mesh, tmp_path, LAST_RELEASE)
     nodes = mesh.start(3)
     mesh.wait_voters()
     done = nodes[0].run("deploy", "--manifest", copy_with(tmp_path, 3))
@@ -96,7 +81,7 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh,
                 wait_until("every node is alive", lambda: all(mesh.alive(each) == 3 for each in nodes))
                 wait_for_writes(inserters, filers)
                 if count < len(nodes):
-                    check_progress(nodes[:count], nodes[count:], version, level)
+                    check_progress(nodes[:count], nodes[count:])
                 else:
                     wait_until("the upgrade is over", lambda: all(each.status()["upgrade"] is None for each in nodes))
                     wait_for_writes(inserters, filers)
@@ -119,21 +104,6 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh,
     print(*failed, sep="\n")
     # The released daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
     assert not [str(shot) for shot in failed if shot.wish.method == "GET" and not shot.torn]
-
-
-def test_values_become_pending_once_every_node_is_upgraded(mesh: Cluster, tmp_path: Path) -> None:
-    mesh.environment = older(tmp_path / "older", SECOND_RELEASE)
-    first, second = mesh.start(2)
-    deploy_word(first, tmp_path, "early", "replicas: 2")
-    upgrade(first)
-    wait_until("both nodes are alive", lambda: mesh.alive(first) == mesh.alive(second) == 2)
-    assert "the old release gets these values too" in deploy_word(first, tmp_path, "right")
-    assert "need a newer version" in first.run("secrets", "set", "A=1", "--app", APP, "--pending").err
-    upgrade(second)
-    wait_until("the upgrade is over", lambda: second.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
-    assert "stay pending" in deploy_word(second, tmp_path, "wrong")
-    assert first.run("apps", "restart", APP).status == 0
-    check_pending_secrets(first)
 
 
 def test_a_database_backup_of_the_first_release_is_restored(mesh: Cluster, tmp_path: Path) -> None:

@@ -20,12 +20,10 @@ from botocore.exceptions import ClientError
 from daemon.client import Client
 from daemon.config.home import Home
 from mesh.errors import ExhaustedError, RefusedError
-from tests.acceptance.test_mixed_versions import older, upgrade
 from tests.e2e import namespaces
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.otlp import OtlpDouble
 from tests.e2e.s3 import create_key, s3_client
-from tests.old_versions import BEFORE_AUTOSCALING
 
 ROOT = Path(__file__).resolve().parents[2]
 LIBRARIES = ("boto3", "botocore", "s3transfer", "jmespath", "dateutil", "urllib3", "six.py")
@@ -300,23 +298,16 @@ def test_another_machine_needs_tls_and_the_printed_certificate(tmp_path: Path) -
 
 
 @pytest.mark.nightly
-def test_keys_need_every_node_upgraded_and_survive_a_restart_and_a_node_removal(tmp_path: Path) -> None:
+def test_keys_survive_a_restart_and_a_node_removal(tmp_path: Path) -> None:
     with cluster(tmp_path / "mesh") as made:
-        made.environment = older(tmp_path / "older", BEFORE_AUTOSCALING)
         first, second, third = made.start(3)
-        upgrade(first)
-        made.leader()
-        for words in (("storage", "keys", "create"), ("deploy", "--manifest", write_app(tmp_path, "a", bucket="abc"))):
-            assert "upgrade these nodes: n2, n3" in first.run(*words).err
-        assert first.client.get("/v1/buckets")["buckets"] == []
-        for node in (second, third):
-            upgrade(node)
-        key = wait_until("the mesh has keys", lambda: create_key(first, "kept"))
+        key = create_key(first, "kept")
         s3_client(third, key).put_object(Bucket="kept", Key="a", Body=b"kept")
 
         succeeds(first.run("nodes", "remove", "n3"))
         port = first.addresses["s3"]
-        upgrade(first)
+        first.destroy()
+        succeeds(first.up())
         assert first.addresses["s3"] == port
         for node in (first, second):
             client = s3_client(node, key)

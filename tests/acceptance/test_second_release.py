@@ -1,4 +1,4 @@
-"""The stored mesh of the second release, which uses every feature, is upgraded node by node.
+"""The stored mesh of the second release, which uses every feature, opens whole.
 
 The checks hold at any date, so they leave out what expires: certificates, sign-ins, metrics and incomplete uploads.
 """
@@ -16,12 +16,11 @@ import pytest
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL
 from tests.acceptance import test_old_homes as old_homes
+from tests.acceptance.test_released_mesh import levels
 from tests.acceptance.test_released_mesh import mesh as mesh
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e import task_faults
 from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, wait_until
-from tests.e2e.groups import get, put
 from tests.e2e.s3_double import S3Double
 from tests.e2e.shards import wait_placed
 from tests.old_versions import SECOND_RELEASE
@@ -29,7 +28,6 @@ from tests.providers.double import NO_PROVIDERS
 from tests.tools import backup_homes, homes, mesh_homes, s3_homes, sql_homes
 from tests.tools.mesh_homes import NAMES, WORKER
 
-RELEASED_LEVEL = 21
 ROLE = f"app_{WORKER}"
 
 TASKS = {
@@ -43,29 +41,13 @@ def rows(node: Daemon, sql: str, role: str, *parameters: str) -> Any:
     return node.client.post("/v1/db/query", {"sql": sql, "role": role, "parameters": parameters})["rows"]
 
 
-def levels(mesh: Cluster) -> set[int]:
-    return {node.status()["mesh"]["feature_level"] for node in mesh.nodes}
-
-
-def write(node: Daemon, key: str) -> None:
-    """Store a file and a row. Both can be sent again, because released nodes hold an election after a short stall."""
-
-    def is_stored() -> bool:
-        put(node, "files", key, key.encode() + homes.noise(20_000))
-        rows(node, "INSERT INTO tasks SELECT $1::text EXCEPT SELECT task FROM tasks", ROLE, key)
-        return True
-
-    wait_until(f"{node.name} accepts writes", is_stored)
-
-
-def check_data(node: Daemon, written: list[str]) -> None:
+def check_data(node: Daemon) -> None:
     """Read the files, tables and SQL objects through this node, without changing them."""
     mesh_homes.check(node)
     with connect(node) as session:
         for query, expected in (*homes.SHARDED_ROWS.items(), *sql_homes.STORED):
             assert session.execute(query.encode()).fetchall() == expected, query
-    assert {task for (task,) in rows(node, "TABLE tasks", ROLE)} == {"count herons", *written}
-    assert [get(node, "files", key) for key in written] == [key.encode() + homes.noise(20_000) for key in written]
+    assert rows(node, "TABLE tasks", ROLE) == [["count herons"]]
 
 
 def check_settings(node: Daemon) -> None:
@@ -113,7 +95,6 @@ def check_features(mesh: Cluster, remote: S3Double) -> None:
         assert log.count("Traceback") == log.count("\nInjectedFault")
 
 
-@pytest.mark.deadline(600)
 def fail_background_tasks(mesh: Cluster) -> None:
     """Inject an exception into each optional task, and wait until `status` names them all."""
     for node in mesh.nodes:
@@ -127,33 +108,14 @@ def fail_background_tasks(mesh: Cluster) -> None:
     wait_until("status names the failed tasks", are_named)
 
 
-def test_every_feature_survives_a_rolling_upgrade_and_a_fault_in_its_tasks(mesh: Cluster, tmp_path: Path) -> None:
-    use_released_version(mesh, tmp_path, SECOND_RELEASE)
-    mesh.environment |= NO_PROVIDERS
-    written: list[str] = []
-    with s3_homes.remote_double() as remote:
-        mesh_homes.restore(mesh, SECOND_RELEASE)
-        for node, other in zip(mesh.nodes, [*mesh.nodes[1:], mesh.nodes[0]], strict=True):
-            assert levels(mesh) == {RELEASED_LEVEL}
-            upgrade(node, **task_faults.environment(tmp_path / "faults"))
-            wait_until("all nodes see each other", lambda: all(mesh.alive(each) == 3 for each in mesh.nodes))
-            for writer in (node, other):
-                written.append(f"after-{node.name}-through-{writer.name}")
-                write(writer, written[-1])
-            for reader in (node, other):
-                check_data(reader, written)
-        wait_until("the feature level is raised", lambda: levels(mesh) == {FEATURE_LEVEL})
-        fail_background_tasks(mesh)
-        check_data(mesh.nodes[1], written)
-        check_features(mesh, remote)
-
-
-@pytest.mark.nightly
-def test_every_feature_keeps_its_data_if_all_nodes_are_upgraded_at_once(mesh: Cluster) -> None:
-    mesh.environment = dict(NO_PROVIDERS)
+@pytest.mark.deadline(600)
+def test_every_feature_survives_the_upgrade_and_a_fault_in_its_tasks(mesh: Cluster, tmp_path: Path) -> None:
+    mesh.environment = NO_PROVIDERS | task_faults.environment(tmp_path / "faults")
     with s3_homes.remote_double() as remote:
         mesh_homes.restore(mesh, SECOND_RELEASE)
         wait_until("the feature level is raised", lambda: levels(mesh) == {FEATURE_LEVEL})
         for node in mesh.nodes:
-            check_data(node, [])
+            check_data(node)
+        fail_background_tasks(mesh)
+        check_data(mesh.nodes[1])
         check_features(mesh, remote)

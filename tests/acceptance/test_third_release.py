@@ -1,4 +1,4 @@
-"""The stored mesh of 0.2.0 is upgraded node by node, and its backup is restored. `tests.tools.server_homes` made both.
+"""The stored mesh of 0.2.0 is upgraded, and its backup is restored. `tests.tools.server_homes` made both.
 
 Defaults have changed since that release. Its apps keep the limits that they had, also after they restart.
 """
@@ -13,13 +13,11 @@ import psycopg
 import pytest
 
 from daemon.config.home import Home
-from daemon.version import FEATURE_LEVEL
 from scheduler.agent.replica_files import ReplicaFolder, read_records
 from scheduler.agent.runner import folders_under
 from scheduler.runtimes.process import read_record
 from tests.acceptance.test_released_mesh import mesh as mesh
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
-from tests.acceptance.test_second_release import levels
+from tests.acceptance.test_released_mesh import upgrade_all, use_released_version
 from tests.e2e import images
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.managed_postgres import COPIES_S, PATH, connect, wait_for_copies
@@ -32,8 +30,6 @@ pytestmark = [
     pytest.mark.skipif(bool(images.missing()), reason=str(images.missing())),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="the fixtures have programs and data for x86-64"),
 ]
-
-RELEASED_LEVEL = 29
 
 MIB = 1 << 20
 LIMITS = {
@@ -122,7 +118,7 @@ def restart_apps(node: Daemon) -> None:
 
 
 @pytest.mark.nightly
-def test_a_rolling_upgrade_keeps_data_limits_and_urls(mesh: Cluster, tmp_path: Path) -> None:
+def test_an_upgrade_keeps_data_limits_and_urls(mesh: Cluster, tmp_path: Path) -> None:
     use_released_version(mesh, tmp_path, THIRD_RELEASE)
     mesh.environment |= environment()
     if postgres_mirror.missing_packages(server_homes.packages_of(THIRD_RELEASE)):
@@ -130,27 +126,19 @@ def test_a_rolling_upgrade_keeps_data_limits_and_urls(mesh: Cluster, tmp_path: P
     mesh_homes.restore(mesh, THIRD_RELEASE, keep_owners=True)
     wait_for_copies(mesh, 3)
     check_apps(mesh, mesh.nodes[0])
-    added: list[str] = []
-    for node, other in zip(mesh.nodes, [*mesh.nodes[1:], mesh.nodes[0]], strict=True):
-        assert levels(mesh) == {RELEASED_LEVEL}
-        addresses = node.addresses
-        upgrade(node)
-        assert node.addresses == addresses
-        wait_until("all nodes see each other", lambda: all(mesh.alive(each) == 3 for each in mesh.nodes))
-        wait_for_copies(mesh, 3)
-        if node is mesh.nodes[1]:
-            restart_apps(node)
-        for writer in (node, other):
-            added.append(f"after {node.name} through {writer.name}")
-            add_row(writer, added[-1])
-            check_apps(mesh, writer)
-        check_rows(node, added)
-    wait_until("the feature level is raised", lambda: levels(mesh) == {FEATURE_LEVEL})
+    added = ["before the upgrade"]
+    add_row(mesh.nodes[1], added[-1])
+    addresses = [node.addresses for node in mesh.nodes]
     copies = {path for node in mesh.nodes for path in Home(node.home).postgres.glob("*/work")}
+    upgrade_all(mesh)
+    assert [node.addresses for node in mesh.nodes] == addresses
     wait_until(
         "either replica acknowledges", lambda: "and on " in mesh.nodes[0].client.get(PATH)["guarantee"], COPIES_S
     )
     assert {path for node in wait_for_copies(mesh, 3) for path in Home(node.home).postgres.glob("*/work")} <= copies
+    check_apps(mesh, mesh.nodes[1])
+    added.append("after the upgrade")
+    add_row(mesh.nodes[2], added[-1])
     restart_apps(mesh.nodes[0])
     for node in mesh.nodes:
         check_apps(mesh, node)

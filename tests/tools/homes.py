@@ -5,8 +5,7 @@ the node's is made of a sentence that stands here, whenever it is needed. `tests
 of them; one that is there is never made again.
 
     level     all of that
-    buckets   `BUCKETS` instead of SQL, and the mesh's keys were changed after the files were put
-    rekey     the same, and it was stopped while it sealed them anew
+    rekey     `BUCKETS` instead of SQL; it was stopped while it encrypted the files under new keys
     guest     the home of a node that is not trusted, and holds their chunks
 """
 
@@ -34,7 +33,7 @@ from daemon.monitoring.metrics.history import read_rows
 from mesh.names import node_id_of
 from mesh.security import identity
 from tests.e2e.bank_clients import connect
-from tests.e2e.cluster import Daemon, Done, wait_until
+from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.engine import engine_in
 from tests.e2e.partitions import WHEREAMI
 from tests.e2e.pebble import pebble, wait_for_certificate
@@ -62,7 +61,7 @@ KEPT = ("api.json", "boot", "bundles", "chunks", "drained", "log", "mesh", "metr
 KEPT += ("shards", "snapshots", "network.json", "volumes", "audit", "shares.json")
 """All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
 
-FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL, APPS_LEVEL, DASHBOARD_LEVEL, HOSTED_LEVEL = 2, 4, 7, 13, 14, 15
+APPS_LEVEL, DASHBOARD_LEVEL, HOSTED_LEVEL = 13, 14, 15
 
 KEYLESS_LEVEL = 30
 """From this level on, fixtures have no certificate and no deploy key, because those come with private keys."""
@@ -237,7 +236,7 @@ def level_of_program(program: Path) -> int:
 
 def has_sql(fixture: Path) -> bool:
     """Its tables are most of an archive, so the other kinds go without."""
-    return fixture.name.startswith("level-") and level_of(fixture) >= SQL_LEVEL
+    return fixture.name.startswith("level-")
 
 
 def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Daemon] = ()) -> None:
@@ -283,12 +282,11 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_postgres(node, folder)
     if level >= CONTAINERS_LEVEL and kind == "level":
         use_images(node, folder)
-    if level >= VERSIONS_LEVEL:
-        upload("letter.txt", b"dear")
-        do("storage", "versioning", "files", "on")
-    for name, content in FILES.items() if level >= FILES_LEVEL else ():
+    upload("letter.txt", b"dear")
+    do("storage", "versioning", "files", "on")
+    for name, content in FILES.items():
         upload(name, content)
-    for statement in STATEMENTS if level >= SQL_LEVEL and kind == "level" else ():
+    for statement in STATEMENTS if kind == "level" else ():
         do("db", "query", statement)
     if level >= SHARDS_LEVEL and kind == "level":
         use_shards(node, folder, [node, *others])
@@ -298,7 +296,7 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_sql_objects(node)
         if level >= DEFAULT_PRIVILEGES_LEVEL:
             use_default_privileges(node)
-    if kind in ("buckets", "rekey"):
+    if kind == "rekey":
         for bucket in BUCKETS:
             do("storage", "mb", bucket)
         do("storage", "rb", "gone")
@@ -329,21 +327,10 @@ def leave_changes_in_buffer(node: Daemon, stack: ExitStack) -> None:
     ask(node, BUFFERED)
 
 
-def ask_once_upgraded(node: Daemon, statement: str) -> None:
-    """Run a statement that is refused until the leader has raised the mesh's feature level."""
-
-    def attempt() -> Done | None:
-        done = node.run("db", "query", statement)
-        return None if "upgrade the older nodes" in done.err else done
-
-    done = wait_until("the feature level is raised", attempt)
-    assert done.status == 0, done.err
-
-
 def convert_kept(nodes: Sequence[Daemon]) -> None:
     """Shard the table `kept`, wait until it has left the buffer, and check its rows and keys through every node."""
     first = nodes[0]
-    ask_once_upgraded(first, "ALTER TABLE kept SET (shard_key = id)")
+    ask(first, "ALTER TABLE kept SET (shard_key = id)")
     wait_placed(first, nodes)
     for node in nodes:
         assert ask(node, "SELECT * FROM shown ORDER BY id", "--csv") == ROWS

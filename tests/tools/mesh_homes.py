@@ -45,12 +45,6 @@ def give_keys(folder: Path, commit: str) -> None:
         homes.give_key(folder / name, name + salt)
 
 
-def fill(mesh: Cluster, scratch: Path) -> None:
-    """Start three nodes and store the data of the first release: an app, rows, files and secrets."""
-    mesh.start(len(NAMES))
-    _fill_to_level(mesh, scratch, homes.SQL_LEVEL)
-
-
 def _fill_to_level(mesh: Cluster, scratch: Path, level: int) -> None:
     first, *others = mesh.nodes
     mesh.wait_voters()
@@ -118,7 +112,7 @@ def holders(node: Daemon) -> int:
 
 
 def check(node: Daemon) -> None:
-    """Assert that this node serves everything that `fill` stored."""
+    """Assert that this node serves the data of the first release."""
     assert {name: get(node, "files", name) for name in homes.FILES} == homes.FILES
     assert get(node, "files", "letter.txt?version=null") == b"dear"
     query = {"sql": "SELECT * FROM shown ORDER BY id"}

@@ -8,9 +8,10 @@ from enum import Enum
 import msgpack
 import pytest
 
-from mesh.added_fields import added, at_level, level_of
+from mesh.added_fields import added, added_members, at_level, level_of
 from mesh.dataclass import dataclass
-from mesh.errors import ProtocolError
+from mesh.errors import ProtocolError, UpgradeNeeded
+from mesh.levels import GATE, MINIMUM_LEVEL
 from mesh.versioned import Codec
 
 OLD, NEW = Codec(), Codec()
@@ -117,3 +118,52 @@ def test_an_added_field_must_come_last():
 
     with pytest.raises(AssertionError, match="must come last"):
         codec.encode(Wrong())
+
+
+NEXT, GATED = MINIMUM_LEVEL + 1, Codec()
+
+
+@added_members(NEXT, "BLUE")
+class Colour(Enum):
+    RED = "red"
+    BLUE = "blue"
+
+
+@dataclass(frozen=True, slots=True)
+class Paint:
+    colour: Colour
+    coats: int = added(MINIMUM_LEVEL, 1)
+    gloss: bool = added(NEXT, False)
+
+
+@GATED.message("test.brush", level=NEXT)
+@dataclass(frozen=True, slots=True)
+class Brush:
+    pass
+
+
+@GATED.message("test.roller")
+@dataclass(frozen=True, slots=True)
+class Roller:
+    pass
+
+
+@GATED.message("test.wall")
+@dataclass(frozen=True, slots=True)
+class Wall:
+    paints: tuple[Paint, ...] = ()
+    tool: Roller | Brush | None = None
+
+
+@pytest.mark.parametrize("encode", [GATED.encode, GATED.encode_oldest, lambda new: b"".join(GATED.encode_parts(new))])
+@pytest.mark.parametrize(
+    "new", [Brush(), Wall(tool=Brush()), Wall((Paint(Colour.BLUE),)), Wall((Paint(Colour.RED, gloss=True),))]
+)
+def test_a_new_kind_member_or_field_is_refused_until_the_mesh_reaches_its_level(monkeypatch, encode, new):
+    old = Wall((Paint(Colour.RED, coats=2),), Roller())
+    monkeypatch.setattr(GATE, "_read_level", lambda: MINIMUM_LEVEL)
+    assert GATED.decode(encode(old)) == old
+    with pytest.raises(UpgradeNeeded, match=f"needs feature level {NEXT}, and the mesh is at {MINIMUM_LEVEL}"):
+        encode(new)
+    GATE.follow(lambda: NEXT)
+    assert GATED.decode(encode(new)) == new

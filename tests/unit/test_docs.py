@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from daemon.version import FEATURE_LEVEL
+from mesh.levels import MINIMUM_LEVEL
 from tests.tools.docs import DOCUMENTS, GENERATED, PACKAGES, ROOT, broken_promises, rewritten
 
 DOCS = ROOT / "docs"
@@ -92,11 +94,9 @@ def test_no_documented_response_field_is_removed_or_retyped() -> None:
     assert not broken_promises(), f"programs rely on the fields in {DOCUMENTS}: keep them"
 
 
-def test_every_feature_level_is_documented() -> None:
-    from daemon.version import FEATURE_LEVEL
-
-    levels = re.findall(r"^\| (\d+) \| \S", read("docs/compatibility.md"), re.MULTILINE)
-    assert [int(level) for level in levels] == list(range(1, FEATURE_LEVEL + 1))
+def test_the_minimum_feature_level_is_that_of_the_last_release() -> None:
+    levels = re.findall(r"^\| \d+\.\d.*\| (\d+) \|$", read("docs/compatibility.md"), re.MULTILINE)
+    assert max(int(level) for level in levels if int(level) < FEATURE_LEVEL) == MINIMUM_LEVEL
 
 
 def test_every_dependency_has_its_reason() -> None:

@@ -21,11 +21,11 @@ from daemon.backup.saving import read_section
 from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
 from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
-from daemon.version import MINIMUM_LEVEL
 from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.web.auth import OWNER
 from daemon.web.validation import schema
 from mesh.errors import RefusedError, UpgradeNeeded
+from mesh.levels import MINIMUM_LEVEL
 
 FETCH_S = 600.0
 

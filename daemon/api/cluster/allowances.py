@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_traffic import BYTES_MAX, TRAFFIC_LEVEL, SetAllowance, for_traffic
+from consensus.ledger.ledger_traffic import BYTES_MAX, SetAllowance, for_traffic
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.views import node_document
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import find_member
 from daemon.documents.nodes import Node
 from daemon.web.validation import schema
@@ -42,7 +41,6 @@ async def set_allowance(call: Call) -> Node:
     what = f"cannot set a traffic allowance for {member.name}"
     if member.node_id not in ledger.state.hosted:
         raise UsageError(what, why="traffic is counted only for hosted nodes", hint="see `freecloud nodes list`")
-    require_level(ledger.state, TRAFFIC_LEVEL, what)
     committed = await ledger.propose(for_traffic(SetAllowance(member.node_id, allowance_bytes)), deadline=deadline)
     await ledger.wait_index(committed.index, deadline=deadline)
     return node_document(services, member)

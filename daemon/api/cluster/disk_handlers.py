@@ -17,7 +17,7 @@ from daemon.apps.images.sweeper import Sweeper
 from daemon.base.clock import deadline_in
 from daemon.base.sizes import format_size
 from daemon.cluster.member_status import find_member, observed
-from daemon.disk.messages import LEVEL, MEASURE, PRUNE, Measure, Measured, Prune
+from daemon.disk.messages import MEASURE, PRUNE, Measure, Measured, Prune
 from daemon.documents.disk import DiskPruned, DiskUsage, NodeDisk, UnansweredNode
 from mesh.errors import DeadlineError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.rpc.server import Method
@@ -109,8 +109,6 @@ def _obstacle(services: Services, member: Member) -> UnansweredNode | None:
     seen = observed(services, member.node_id)
     if seen.state in ("down", "left"):
         return {"node": member.name, "reason": "unreachable", "text": "it is down"}
-    if (member.feature_level if seen.record is None else seen.record.feature_level) < LEVEL:
-        return {"node": member.name, "reason": "older", "text": "its version is too old; upgrade it"}
     return None
 
 

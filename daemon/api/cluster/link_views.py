@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from consensus.ledger.records import Member
 from daemon.documents.nodes import Link, NodeLink, UnusedTransport
 from mesh.names import NodeId
-from mesh.peers.link_report import LinkReport, PathReport
+from mesh.peers.link_report import PathReport
 from mesh.peers.path_status import PeerPath
 from mesh.transports.kinds import Transport
 
@@ -40,16 +40,6 @@ def unused_transports(ends: Mapping[str, PeerPath]) -> list[UnusedTransport]:
             for name, each in found
         ]
     return unused
-
-
-def as_paths(report: LinkReport) -> PathReport:
-    """Convert the report of a node at level 14, whose links are TCP or relayed."""
-    return PathReport(
-        tuple(
-            PeerPath(link.peer, Transport.RELAY if link.relayed else Transport.TCP, None, "", False, link.rtt_us, ())
-            for link in report.links
-        )
-    )
 
 
 def merge_reports(reports: Mapping[NodeId, PathReport], members: Mapping[NodeId, Member]) -> list[Link]:

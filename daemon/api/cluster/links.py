@@ -8,17 +8,16 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.records import Member
-from daemon.api.cluster.link_views import as_paths, link_document, merge_reports, unused_transports
+from daemon.api.cluster.link_views import link_document, merge_reports, unused_transports
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
-from daemon.cluster.member_status import find_member, live_members, observed
+from daemon.cluster.member_status import find_member, live_members
 from daemon.documents.nodes import Links, NodeLink, UnusedTransport
-from daemon.version import FEATURE_LEVEL
 from daemon.web.validation import schema
 from mesh.errors import FreecloudError, UnreachableError
 from mesh.names import NodeId
-from mesh.peers.link_report import LINKS_LEVEL, LIST_LINKS, LIST_PATHS, PATHS_LEVEL, ListLinks, ListPaths, PathReport
+from mesh.peers.link_report import LIST_PATHS, ListPaths, PathReport
 
 QUERY = schema((), node="string")
 
@@ -41,25 +40,18 @@ async def collect_links(services: Services, only: Member | None = None) -> Links
     wanted = [only] if only and only.trusted else [member for member in members.values() if member.trusted]
     live = live_members(services)
     reachable = [member for member in wanted if member.node_id in live]
-    outdated = {member.name for member in reachable if _level_of(services, member.node_id) < LINKS_LEVEL}
-    capable = _most_useful_first(services, [member for member in reachable if member.name not in outdated])
-    reports = await _collect(services, capable[:ASKED_MAX])
+    candidates = _most_useful_first(services, reachable)
+    reports = await _collect(services, candidates[:ASKED_MAX])
     links = merge_reports(reports, members)
-    reported = {member.name for member in capable if member.node_id in reports}
-    not_asked = {member.name for member in capable[ASKED_MAX:]}
+    reported = {member.name for member in candidates if member.node_id in reports}
+    not_asked = {member.name for member in candidates[ASKED_MAX:]}
     return {
         "links": [link for link in links if only is None or only.name in (link["node"], link["peer"])],
         "reported": sorted(reported),
-        "silent": sorted({member.name for member in wanted} - reported - outdated - not_asked),
-        "outdated": sorted(outdated),
+        "silent": sorted({member.name for member in wanted} - reported - not_asked),
+        "outdated": [],
         "not_asked": sorted(not_asked),
     }
-
-
-def _level_of(services: Services, node_id: NodeId) -> int:
-    """Return a node's feature level. A node counts a request for a method that it lacks as a refusal."""
-    known = services.peers.hello_of(node_id) or observed(services, node_id).record
-    return FEATURE_LEVEL if known is None or node_id == services.identity.node_id else known.feature_level
 
 
 def _most_useful_first(services: Services, members: Sequence[Member]) -> list[Member]:
@@ -76,11 +68,7 @@ async def _collect(services: Services, members: Sequence[Member]) -> dict[NodeId
 
     async def request_report(node_id: NodeId) -> None:
         with suppress(FreecloudError):  # the response names the node as silent
-            if _level_of(services, node_id) >= PATHS_LEVEL:
-                reports[node_id] = await services.peers.call(node_id, LIST_PATHS, ListPaths(), deadline=deadline)
-            else:
-                links = await services.peers.call(node_id, LIST_LINKS, ListLinks(), deadline=deadline)
-                reports[node_id] = as_paths(links)
+            reports[node_id] = await services.peers.call(node_id, LIST_PATHS, ListPaths(), deadline=deadline)
 
     async with trio.open_nursery() as nursery:
         for member in members:
@@ -98,7 +86,7 @@ async def explain_link(services: Services, member: Member) -> tuple[NodeLink | N
             await peers.wait_for_link(member.node_id, deadline=deadline_in(ANSWER_S))
     ends = {members[me].name: peers.path_status(member.node_id)}
     link = link_document(ends[members[me].name], members)
-    if link and link["transport"] != "tcp" and member.trusted and _level_of(services, member.node_id) >= PATHS_LEVEL:
+    if link and link["transport"] != "tcp" and member.trusted:
         with suppress(FreecloudError):  # this node's own reasons remain
             report = await peers.call(member.node_id, LIST_PATHS, ListPaths(me), deadline=deadline_in(ANSWER_S))
             if report.paths:

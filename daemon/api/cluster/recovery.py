@@ -231,7 +231,7 @@ async def recover(call: Call) -> Recovered:
         )
     deadline = deadline_in(RECOVER_S)
     survivors, lost = await _find_survivors(services)
-    named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # an older client names none, and means all
+    named = SLOTS if wanted.get("groups") is None else wanted["groups"]
     shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
     lost = {number: positions for number, positions in lost.items() if _slot_of(number) in shown}
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)

@@ -10,7 +10,7 @@ import trio
 from consensus.groups.placement import desired_voters
 from consensus.ledger.apply_members import last_always_on_refusal
 from consensus.ledger.ledger_entries import ChangeMember, Refused
-from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
+from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_eligible, voter_count
 from daemon.api.body import json_of
 from daemon.api.feature import node_hooks
@@ -18,7 +18,6 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
-from daemon.cluster.level_check import require_level
 from daemon.cluster.member_status import find_member, live_members
 from daemon.cluster.roles import size_warning
 from daemon.documents.nodes import NodeRole
@@ -40,7 +39,6 @@ async def set_role(call: Call) -> NodeRole:
     member = _trusted_member(services, call.path("name"))
     if part_time != member.is_part_time:
         if part_time:
-            require_level(ledger.state, PART_TIME_LEVEL, f"cannot make {member.name} part-time")
             check_not_last(services, member)
             _check_successors(services, member)
             for hooks in node_hooks(services):

@@ -19,6 +19,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.advice import advice_for_down_node, symptom
 from daemon.base.tasks import failed_check, warnings_of
+from daemon.cluster.level_check import level_notice
 from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.cluster.roles import size_warning
@@ -288,6 +289,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found = []
     if state.mesh is None:
         found.append("this node has no data yet: it is fetching the cluster state from the other nodes")
+    if notice := level_notice(state, services.identity.node_id, services.peers.linked()):
+        found.append(notice)
     if notice := services.registration_notice():
         found.append(notice)
     if warning := size_warning(state.active_members().values()):

@@ -10,7 +10,7 @@ import trio
 from consensus.groups.hosted import WAKE_EVERY_S, HostedGroup
 from consensus.groups.placement import desired_voters
 from consensus.ledger.records import MemberStatus
-from consensus.ledger.voters import STOPS_LEVEL, VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
+from consensus.ledger.voters import VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
 from consensus.raft.quorum import is_quorum
 from daemon.api.feature import node_hooks
 from daemon.api.services import Services
@@ -18,12 +18,6 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members
 from mesh.errors import DeadlineError
 from mesh.names import NodeId
-
-
-def keeps_votes(services: Services) -> bool:
-    """Check whether all members know that a stopped node may keep its vote. An older leader would take it away."""
-    mesh = services.ledger.state.mesh
-    return mesh is not None and mesh.feature_level >= STOPS_LEVEL
 
 
 async def wait_for_voter_handover(services: Services, deadline: float) -> None:
@@ -109,10 +103,4 @@ def _quorum_warnings(services: Services) -> list[str]:
         ]
     if slots := services.groups.groups_needing(me, live):
         return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]
-    staying = [node for node, member in members.items() if node != me and is_eligible(member)]
-    if not keeps_votes(services) and 0 < len(staying) < VOTERS_KEPT:
-        return [
-            f"this node gives up its vote, because some nodes run an older version: until it returns, the mesh needs "
-            f"{names(staying)} for a quorum"
-        ]
     return []

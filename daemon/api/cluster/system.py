@@ -7,9 +7,9 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.ledger_entries import ChangeMember, Unassign
-from consensus.ledger.records import UNTIL_OUT, UNTIL_OUT_LEVEL, UNTIL_RESTARTED, MemberStatus
+from consensus.ledger.records import UNTIL_OUT, UNTIL_RESTARTED, MemberStatus
 from daemon.api.body import json_of
-from daemon.api.cluster.stopping import keeps_votes, stop_warnings, wait_for_voter_handover
+from daemon.api.cluster.stopping import stop_warnings, wait_for_voter_handover
 from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -17,6 +17,7 @@ from daemon.api.views import job_document
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
+from daemon.cluster.level_check import is_below_minimum
 from daemon.cluster.member_status import observed
 from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Jobs, StopLine
@@ -50,7 +51,9 @@ POLL_S = 0.25
 
 async def stop(call: Call) -> Lines[StopLine]:
     wanted = await json_of(call, STOP)
-    return Lines(lambda emit: _stop(call.services, bool(wanted.get("drain")), emit))
+    # Below the minimum level no node runs apps, so a drain could only time out.
+    drain = bool(wanted.get("drain")) and not is_below_minimum(call.services.ledger.state)
+    return Lines(lambda emit: _stop(call.services, drain, emit))
 
 
 async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
@@ -125,7 +128,7 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
         Whether this call may have begun a drain, which the caller must end with `end_move`.
     """
     me, limit_s, has_begun = services.identity.node_id, min(DRAIN_TIMEOUT_S, timeout_s - REST_OF_STOP_S), False
-    if limit_s <= 0 or not keeps_votes(services) or not movable_replicas(current_view(services), me):
+    if limit_s <= 0 or not movable_replicas(current_view(services), me):
         return False
     say(f"the machine is shutting down; moving apps to other nodes for at most {limit_s:.0f} s")
     with trio.move_on_after(limit_s) as scope:
@@ -133,9 +136,7 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
             await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))
             if has_begun := services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
-                mesh = services.ledger.state.mesh
-                until = UNTIL_OUT if mesh is not None and mesh.feature_level >= UNTIL_OUT_LEVEL else UNTIL_RESTARTED
-                await _set_draining(services, True, deadline_in(QUORUM_S), until)
+                await _set_draining(services, True, deadline_in(QUORUM_S), UNTIL_OUT)
             while movable_replicas(current_view(services), me):
                 await trio.sleep(POLL_S)
                 await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))  # the others may be stopping too
@@ -165,7 +166,7 @@ async def end_move(services: Services) -> None:
 
 async def _set_draining(services: Services, on: bool, deadline: float, until: int = UNTIL_RESTARTED) -> None:
     """Propose the change, shielded from cancellation, so that the entry that undoes it cannot overtake it."""
-    away_until_ms = until if on and keeps_votes(services) else 0
+    away_until_ms = until if on else 0
     entry = ChangeMember(services.identity.node_id, None, None, on, None, None, away_until_ms, None, None)
     with trio.CancelScope(deadline=deadline + PROPOSAL_MARGIN_S, shield=True) as scope:
         await services.ledger.propose(entry, deadline=deadline)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_sleep import SLEEP_LEVEL
 from daemon.api.operations import Call, Operation
 from daemon.api.views import node_document
 from daemon.cluster.member_status import find_member
 from daemon.documents.nodes import Node
-from mesh.errors import UpgradeNeeded, UsageError
+from mesh.errors import UnavailableError, UsageError
 
 
 async def wake_node(call: Call) -> Node:
@@ -20,8 +19,7 @@ async def wake_node(call: Call) -> Node:
         hint = f"if it is down, see `freecloud nodes why {member.name}`"
         raise UsageError(f"{member.name} does not sleep", why=why, hint=hint, code="node.never-sleeps")
     if not services.sleep.wake(member.node_id, "`freecloud nodes wake` or a visitor asked for it", is_forced=True):
-        old = sorted(one.name for one in state.active_members().values() if one.feature_level < SLEEP_LEVEL)
-        raise UpgradeNeeded("the nodes of this mesh cannot sleep yet", hint=f"upgrade these nodes: {', '.join(old)}")
+        raise UnavailableError(f"cannot wake {member.name} yet", why="this node has just started", hint="try again")
     return node_document(services, member)
 
 

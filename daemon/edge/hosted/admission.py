@@ -20,9 +20,9 @@ from daemon.edge.hosted.variables import (
     MemberList,
     encode_variable,
 )
-from daemon.version import MINIMUM_LEVEL
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, OutcomeUnknown
+from mesh.levels import MINIMUM_LEVEL
 from mesh.link.clones import ANY_BOOT
 from mesh.names import NodeId, node_id_of
 from mesh.peers.direct_paths import is_private

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member, MemberStatus
 from daemon.edge.hosted import MEMBERS
-from daemon.version import MINIMUM_LEVEL
+from mesh.levels import MINIMUM_LEVEL
 from mesh.names import NodeId
 from scheduler.providers.catalog import PROVIDERS
 

@@ -14,9 +14,9 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus
 from daemon.apps.domains.ownership import is_public, public_names, wildcard_suffixes
 from daemon.edge.untrusted.orders import Orders, PublicApp
-from daemon.version import MINIMUM_LEVEL
 from mesh.added_fields import at_level
 from mesh.errors import DamagedError
+from mesh.levels import MINIMUM_LEVEL
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
 from scheduler.ingress.guarded_apps import guards_in_force

@@ -7,7 +7,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from cli.main import main
-from daemon.version import MINIMUM_LEVEL
+from mesh.levels import MINIMUM_LEVEL
 
 LIST, SCALE = ("apps", "list"), ("apps", "scale", "web", "--replicas", "2")
 DOCUMENTS = {"GET /v1/apps": {"apps": [], "sites": []}, "POST /v1/apps/web/scale": {"name": "web", "replicas": 2}}

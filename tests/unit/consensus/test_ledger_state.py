@@ -85,14 +85,14 @@ def member(number: int, name: str = "", counter: int = 1) -> Member:
 class Script:
     """A ledger and a proposer that keeps its session, so that a test reads as what is said and what comes of it."""
 
-    def __init__(self, state: LedgerState | None = None, founder: Member | None = None) -> None:
+    def __init__(self, state: LedgerState | None = None, founder: Member | None = None, level: int = 1) -> None:
         self.state = state or LedgerState()
         self.founder = founder or member(1)
         keys = (KeyGeneration("gossip", 1, NOW, (KeyShare("gossip", 1, self.founder.node_id, b"g"),), False),)
         self.session = b""
         self.sequence = 0
         self.time_ms = NOW
-        self.say(CreateMesh(MeshRecord(MeshId("m"), 1, 1, NOW), self.founder, keys))
+        self.say(CreateMesh(MeshRecord(MeshId("m"), 1, level, NOW), self.founder, keys))
         opened = self.say(OpenSession())
         assert isinstance(opened, Done)
         self.session = bytes.fromhex(opened.detail)

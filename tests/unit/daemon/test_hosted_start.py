@@ -17,8 +17,8 @@ from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.hosted.startup import HostedStart, read_variables
 from daemon.edge.hosted.variables import HostedIdentity, ListedMember, MemberList, encode_variable
 from daemon.edge.untrusted.peers import news_of
-from daemon.version import MINIMUM_LEVEL
 from mesh.errors import RefusedError, UsageError
+from mesh.levels import MINIMUM_LEVEL
 from mesh.link.hello import Hello
 from mesh.names import MeshId
 from mesh.security.identity import certificate_of_seed, create_identity, load_identity, pack_certificate

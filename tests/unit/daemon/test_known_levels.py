@@ -10,6 +10,7 @@ from daemon.cluster import level_check
 from daemon.monitoring.events.ledger_events import LedgerEvents
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UpgradeNeeded
+from mesh.levels import MINIMUM_LEVEL
 from tests.unit.consensus.test_ledger_state import Script, member
 
 NEWER = FEATURE_LEVEL + 1
@@ -21,7 +22,7 @@ def of_a_daemon() -> LedgerState:
 
 def once_upgraded(state: LedgerState) -> Script:
     """A mesh whose only member has run a newer program."""
-    script = Script(state)
+    script = Script(state, level=MINIMUM_LEVEL)
     assert is_done(script.say(ChangeMember(member(1).node_id, None, None, None, None, None, None, None, NEWER)))
     return script
 
@@ -36,15 +37,23 @@ def test_it_stops_at_the_entry_that_raises_the_level_above_its_own() -> None:
 
 
 def test_a_level_that_is_refused_stops_nobody() -> None:
-    assert isinstance(Script(of_a_daemon()).say(RaiseFeatureLevel(NEWER)), Refused)
+    assert isinstance(Script(of_a_daemon(), level=MINIMUM_LEVEL).say(RaiseFeatureLevel(NEWER)), Refused)
 
 
 def test_it_stops_at_the_beginning_of_a_mesh_that_a_newer_program_made(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(level_check, "FEATURE_LEVEL", 0)
     state = of_a_daemon()
     with pytest.raises(UpgradeNeeded):
-        Script(state)
+        Script(state, level=MINIMUM_LEVEL)
     assert (state.mesh, dict(state.members)) == (None, {})
+
+
+def test_a_mesh_of_a_development_build_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(level_check, "FIRST_RELEASED_LEVEL", NEWER)
+    state = of_a_daemon()
+    with pytest.raises(UpgradeNeeded, match="development build"):
+        Script(state, level=MINIMUM_LEVEL)
+    assert state.mesh is None
 
 
 def test_it_takes_no_snapshot_of_a_higher_level() -> None:

@@ -5,23 +5,29 @@ from types import SimpleNamespace
 import trio
 
 from daemon.api.cluster import links
-from daemon.api.cluster.link_views import as_paths, keeps_quorum_without, merge_reports
+from daemon.api.cluster.link_views import keeps_quorum_without, merge_reports
 from daemon.api.cluster.links import ASKED_MAX
 from mesh.errors import UnreachableError
-from mesh.peers.link_report import CODEC, LINKS_LEVEL, LINKS_MAX, LinkReport, OpenLink, PathReport
+from mesh.peers.link_report import CODEC, LINKS_MAX, LinkReport, OpenLink, PathReport
 from mesh.peers.path_status import Obstacle, PeerPath
 from mesh.transports.kinds import Transport
 
 MEMBERS = {f"id-{name}": SimpleNamespace(name=name) for name in "abc"}
 
 
+def report_of(*links):
+    return PathReport(
+        tuple(PeerPath(peer, transport, None, "", False, rtt_us, ()) for peer, transport, rtt_us in links)
+    )
+
+
 def test_both_ends_of_a_link_give_one_entry_with_the_shorter_round_trip():
-    old = {
-        "id-c": LinkReport((OpenLink("id-a", True, None),)),
-        "id-b": LinkReport((OpenLink("id-a", False, 1500),)),
-        "id-a": LinkReport((OpenLink("id-b", False, 2500), OpenLink("id-c", False, None))),
+    reports = {
+        "id-c": report_of(("id-a", Transport.RELAY, None)),
+        "id-b": report_of(("id-a", Transport.TCP, 1500)),
+        "id-a": report_of(("id-b", Transport.TCP, 2500), ("id-c", Transport.TCP, None)),
     }
-    assert merge_reports({node: as_paths(report) for node, report in old.items()}, MEMBERS) == [
+    assert merge_reports(reports, MEMBERS) == [
         {"node": "a", "peer": "b", "relayed": False, "transport": "tcp", "via": None, "rtt_ms": 1.5, "unused": []},
         {"node": "a", "peer": "c", "relayed": True, "transport": "relay", "via": None, "rtt_ms": None, "unused": []},
     ]
@@ -44,9 +50,9 @@ def test_a_relayed_link_has_both_reasons_for_tcp_and_the_tried_one_for_webrtc():
 
 def test_links_of_unknown_nodes_and_loops_and_unlinked_peers_are_omitted():
     reports = {
-        "id-a": as_paths(LinkReport((OpenLink("id-removed", False, 1), OpenLink("id-a", False, 1)))),
+        "id-a": report_of(("id-removed", Transport.TCP, 1), ("id-a", Transport.TCP, 1)),
         "id-b": PathReport((PeerPath("id-c", None, None, "", False, None, ()),)),
-        "id-removed": as_paths(LinkReport((OpenLink("id-b", False, 1),))),
+        "id-removed": report_of(("id-b", Transport.TCP, 1)),
     }
     assert merge_reports(reports, MEMBERS) == []
 
@@ -76,16 +82,14 @@ def test_a_large_mesh_is_asked_in_part_with_its_voters_first(monkeypatch):
         asked.append(node_id)
         if node_id == "n001":
             raise UnreachableError("no route")
-        return PathReport(()) if node_id == "n150" else LinkReport(())
+        return PathReport(())
 
     services_double = SimpleNamespace(
         identity=SimpleNamespace(node_id="n150"),
         ledger=SimpleNamespace(
             state=SimpleNamespace(active_members=lambda: members), quorum=lambda: SimpleNamespace(voters=("n199",))
         ),
-        peers=SimpleNamespace(
-            call=call, linked=frozenset, hello_of=lambda node_id: SimpleNamespace(feature_level=LINKS_LEVEL)
-        ),
+        peers=SimpleNamespace(call=call, linked=frozenset),
     )
     monkeypatch.setattr(links, "live_members", lambda services: set(names) - {"n000"})
     answer = trio.run(links.list_links, SimpleNamespace(services=services_double, query=lambda name: ""))

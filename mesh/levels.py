@@ -1,0 +1,39 @@
+"""The oldest supported feature level, and the gate that keeps newer formats out of a mesh that is still at it.
+
+Everything that a node stores or sends passes through `mesh.versioned.Codec`. Its encoders call `GATE.require` for each
+message kind, field and enumeration member that the next level adds, so features do not check the level themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from mesh.errors import UpgradeNeeded
+
+MINIMUM_LEVEL = 30
+"""The previous release's level. A node links only to peers that support it, and serves only a mesh that uses it."""
+
+
+class LevelGate:
+    """Refuses the formats of a level that the mesh has not reached. It is open while that level is unknown."""
+
+    def __init__(self) -> None:
+        self._read_level: Callable[[], int | None] = lambda: None
+
+    def follow(self, read_level: Callable[[], int | None]) -> None:
+        """Take the mesh's level from this function. It is called only when a new format is about to be encoded."""
+        self._read_level = read_level
+
+    def require(self, level: int) -> None:
+        """Raise UpgradeNeeded if the mesh is below this level."""
+        current = self._read_level()
+        if current is not None and current < level:
+            raise UpgradeNeeded(
+                "this feature is unavailable until every trusted node is upgraded",
+                why=f"it needs feature level {level}, and the mesh is at {current}",
+                hint="finish the upgrade; `freecloud status` names the nodes that hold it back",
+            )
+
+
+GATE = LevelGate()
+"""The gate of this process."""

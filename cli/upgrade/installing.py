@@ -33,17 +33,20 @@ class Installer:
         """Install on several machines at a time, and raise the first failure when all have ended."""
         pool = ThreadPoolExecutor(MACHINES_AT_ONCE)
         try:
-            installations = [pool.submit(self._install, machine) for machine in machines]
+            installations = [pool.submit(self._prepare, machine) for machine in machines]
             wait(installations)
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # after Ctrl-C, closing the sessions ends the threads
         for each in installations:
             each.result()
 
+    def _prepare(self, machine: Machine) -> None:
+        if not machine.call("has_release", name=self._source.release)["is_there"]:
+            self._install(machine)
+        machine.call("check_settings", name=self._source.release)
+
     def _install(self, machine: Machine) -> None:
         source = self._source
-        if machine.call("has_release", name=source.release)["is_there"]:
-            return
         output.note(f"{machine.name}: installing {source.version} beside {machine.version}")
         self._begin(machine)
         reused = machine.call("reuse", pins=[each.pin for each in self._dependencies])["reused"]

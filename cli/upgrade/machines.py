@@ -57,7 +57,7 @@ class Machine:
         node, mesh, quorum = (facts["status"][key] for key in ("node", "mesh", "quorum"))
         self.id, self.name, self.version = str(node["id"]), one_line(node["name"]), one_line(node["version"])
         self.level = int(node.get("feature_level", 0))
-        self.mesh_id = str(mesh["id"])
+        self.mesh_id, self.mesh_level = str(mesh["id"]), int(mesh["feature_level"] or 0)  # 0 if it does not know
         self.is_trusted, self.is_leader = bool(node["trusted"]), quorum["leader"] == node["name"]
         self.platform = Platform(**facts["platform"])
         self.release = str(facts["release"])  # "" unless this command has installed the running version

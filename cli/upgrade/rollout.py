@@ -39,6 +39,7 @@ class Rollout:
     def __init__(self, watch_s: float, timeout_s: float, *, force: bool) -> None:
         self._watch_s, self._timeout_s, self._force = watch_s, timeout_s, force
         self.held: list[Machine] = []
+        self.restarted: list[Machine] = []  # those that were too old to be held
         self.notices: list[str] = []
         self._troubled_since: dict[tuple[str, bool], float] = {}  # by node, and by whether it is silent
 
@@ -64,8 +65,17 @@ class Rollout:
             raise Broken(machine, why) from error
         machine.is_held = True
         self.held.append(machine)
-        self.notices += [f"{machine.name}: {one_line(notice)}" for notice in notices]
+        self.add_notices(machine, notices)
         self.observe(machine)
+
+    def add_notices(self, machine: Machine, notices: Sequence[str]) -> None:
+        self.notices += [f"{machine.name}: {one_line(notice)}" for notice in notices]
+
+    def observe_restarted(self, machines: Sequence[Machine]) -> None:
+        """Wait until nodes that were started together on the new version work."""
+        self.restarted += machines
+        if machines:
+            self.observe(max(machines, key=lambda each: each.is_trusted))
 
     def observe(self, machine: Machine) -> None:
         """Wait until this node has answered a query, and all switched nodes have worked for the whole period."""
@@ -91,7 +101,7 @@ class Rollout:
     def _look(self) -> Broken | None:
         """Check every switched node. Raise a problem that is final, and return one that may pass."""
         found = None
-        for machine in self.held:
+        for machine in (*self.restarted, *self.held):
             verdict, now = machine.call("check"), time.monotonic()
             is_silent = bool(verdict.get("silent"))
             self._troubled_since.pop((machine.id, not is_silent), None)

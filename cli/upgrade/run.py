@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import duration_ms, home_of, is_linux
 from cli.ssh.connection import AGAIN, ssh_command
+from cli.upgrade import full_restart
 from cli.upgrade.installing import Installer
 from cli.upgrade.machines import LOCAL, Machine
 from cli.upgrade.rollout import POLL_S, Broken, Rollout
@@ -24,9 +25,6 @@ from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError,
 
 if TYPE_CHECKING:
     from cli.documents import MeshUpgraded, SkippedNode
-
-OLDEST_LEVEL = 29
-"""That of 0.2.0. A node writes no local file that this version cannot read until the mesh's level has risen."""
 
 RAISE_S = 60.0
 
@@ -47,12 +45,14 @@ class Run:
         with TemporaryDirectory(prefix="freecloud-upgrade-") as scratch:
             source = read_source(path, Path(scratch))
             with self._sessions():
-                self._check(source)
+                old = full_restart.too_old(self._machines, source)
+                self._check(source, old)
                 try:
                     Installer(source, Path(scratch)).install_all(self._machines)
                 except FailedError as error:
                     hint = "; ".join(filter(None, ("no node was restarted", error.hint)))
                     raise FailedError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
+                full_restart.restart_all(old, source, self._rollout)
                 return self._roll_out(source, self._advice(path))
 
     def finish(self) -> int:
@@ -120,17 +120,17 @@ class Run:
             output.warn(f"{machine.name} was down on the version of an earlier run, and has returned to the one before")
         self._machines.append(machine)
 
-    def _check(self, source: Source) -> None:
+    def _check(self, source: Source, old: Sequence[Machine]) -> None:
         for machine in self._machines:
             what = f"cannot upgrade {machine.name} to {source.version}"
-            if machine.level < OLDEST_LEVEL:
-                why, hint = f"it runs {machine.version}, to which it could not return", "upgrade this mesh by hand"
-                raise RefusedError(what, why=why, hint=hint, code="upgrade.too-old")
             if source.level < machine.level:
                 why = f"it is at feature level {machine.level}, and that build supports only {source.level}"
                 raise RefusedError(what, why=why, hint="give a newer build", code="upgrade.too-old")
-            if not machine.can_return and machine.release != source.release:
+            if not machine.can_return and machine.release != source.release and machine not in old:
                 output.warn(f"{machine.name} cannot return to {machine.version}, because its files have been replaced")
+        if any(each.is_trusted for each in old):
+            full_restart.check_all_reached(self._machines, source)
+            full_restart.ask_for_backup(source, is_confirmed=self._options.yes)
 
     def _roll_out(self, source: Source, advice: Mapping[str, str]) -> int:
         rollout = self._rollout
@@ -156,7 +156,8 @@ class Run:
             self._release()
         for machine in self._machines:
             machine.version = source.version
-        return self._report("held" if blocking and rollout.held else "finished", rollout.held, skipped, blocking)
+        state = "held" if blocking and rollout.held else "finished"
+        return self._report(state, [*rollout.restarted, *rollout.held], skipped, blocking)
 
     def _returned(self, broken: Broken, version: str) -> FailedError:
         machine = broken.machine

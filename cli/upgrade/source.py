@@ -15,7 +15,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from mesh.text_files import decode_text
 
-HOLD_MODULE = "daemon/cluster/level_hold.py"
+LEVELS_MODULE = "mesh/levels.py"
 UNPACKED_BYTES_MAX = 1 << 30
 EXPECTED = "give the folder of a freecloud clone, or a wheel such as dist/freecloud-VERSION-py3-none-any.whl"
 
@@ -27,6 +27,7 @@ class Source:
     wheel: Path
     version: str
     level: int
+    minimum_level: int  # it does not run beside nodes below this level
     digest: str  # of its code and its requirements; two builds can have the same version
     packages: tuple[str, ...]
     requirements: tuple[str, ...]
@@ -84,8 +85,9 @@ def _read_wheel(path: Path) -> Source:
         if info is None:
             raise ValueError("it is not a wheel of freecloud")
         version, level = _version_in(wheel.read("daemon/version.py").decode())
-        if HOLD_MODULE not in names:
-            raise ValueError(f"that build of {version} is older than `freecloud upgrade`")
+        if LEVELS_MODULE not in names:
+            raise ValueError(f"that build of {version} is older than this command")
+        minimum_level = _minimum_level_in(wheel.read(LEVELS_MODULE).decode())
         lines = [str(line) for line in BytesHeaderParser().parsebytes(wheel.read(info)).get_all("Requires-Dist", ())]
         required = tuple(line for line in lines if not re.search(r"extra\s*==", line))
         digest = hashlib.sha256(" ".join(sorted(normal_forms(required))).encode())
@@ -94,7 +96,7 @@ def _read_wheel(path: Path) -> Source:
             digest.update(name.encode() + hashlib.sha256(wheel.read(name)).digest())
     arrow = tuple(line.partition(";")[0] for line in lines if re.search(r"""extra\s*==\s*['"]arrow""", line))
     packages = tuple(name.partition("/")[0] for name in code if re.fullmatch(r"\w+/__init__\.py", name))
-    return Source(path, version, level, digest.hexdigest(), packages, required, arrow, size)
+    return Source(path, version, level, minimum_level, digest.hexdigest(), packages, required, arrow, size)
 
 
 def normal_forms(requirements: tuple[str, ...] | list[str]) -> set[str]:
@@ -109,3 +111,10 @@ def _version_in(text: str) -> tuple[str, int]:
     if version is None or level is None:
         raise ValueError("its daemon/version.py does not name a version and a feature level")
     return version[1], int(level[1])
+
+
+def _minimum_level_in(text: str) -> int:
+    level = re.search(r"^MINIMUM_LEVEL = (\d{1,6})\b", text, re.MULTILINE)
+    if level is None:
+        raise ValueError(f"its {LEVELS_MODULE} does not name a minimum feature level")
+    return int(level[1])

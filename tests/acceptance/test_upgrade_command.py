@@ -11,6 +11,7 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.version import FEATURE_LEVEL, VERSION
+from mesh.levels import MINIMUM_LEVEL
 from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import connect, wait_for_copies
 from tests.e2e.partitions import WHEREAMI
@@ -18,11 +19,13 @@ from tests.e2e.sql import ask
 from tests.e2e.sshd import USER
 from tests.e2e.upgrades import NEXT, Site, finish, install, next_build, read_until, site, this_build
 from tests.e2e.wheel import build_source
-from tests.old_versions import THIRD_RELEASE, NoHistory, unpack
+from tests.old_versions import LAST_RELEASE, LAST_VERSION, RELEASED, THIRD_RELEASE, NoHistory, unpack
 from tests.tiers import missing_data
 from tests.tools.docs import ROOT
 from tests.tools.postgres_mirror import mirror_environment
+from tests.tools.restic import require_restic, search_path
 from tests.tools.schema_check import misfits_printed
+from tests.tools.server_homes import PYTHON_SERVER, SOURCES, write_folder
 
 pytestmark = [pytest.mark.root, pytest.mark.deadline(3600)]
 
@@ -50,6 +53,15 @@ FAILS_LATER = {"daemon/startup/supervisor.py": DIES_ON_REQUEST}
 def wheel():
     with scratch() as folder:
         yield this_build(folder / "wheels")
+
+
+def released_build(folder: Path, commit: str) -> Path:
+    try:
+        unpack(folder / "old", commit)
+    except NoHistory as error:
+        missing_data(str(error))
+    (folder / "released").mkdir()
+    return build_source(folder / "old", folder / "released")
 
 
 def level_of(made: Site) -> int:
@@ -195,19 +207,22 @@ def test_an_untrusted_node_from_nodes_add_is_upgraded_and_its_first_installation
 
 @pytest.mark.nightly
 def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgraded(wheel: Path) -> None:
-    try:
-        unpack(wheel.parent / "old", THIRD_RELEASE)
-    except NoHistory as error:
-        missing_data(str(error))
-    (wheel.parent / "released").mkdir()
-    released = build_source(wheel.parent / "old", wheel.parent / "released")
-    with site(released, ("root",) * 3, mirror_environment()) as made:
+    """It has PostgreSQL, a volume and a part-time node, and the upgrade is begun with that release's own command."""
+    require_restic()
+    environment = mirror_environment() | {"PATH": search_path()}
+    with site(released_build(wheel.parent, LAST_RELEASE), ("root",) * 4, environment) as made:
         nodes = made.mesh.nodes
-        for words in ("db postgres create first", f"deploy --manifest {WHEREAMI}"):
+        notes = write_folder(made.mesh.folder / "notes", SOURCES["notes"] | {"app.py": PYTHON_SERVER})
+        for words in (
+            "nodes set n4 --part-time",
+            "db postgres create first",
+            f"deploy --manifest {WHEREAMI}",
+            f"deploy {notes}",
+        ):
             done = made.on("n1", words)
             assert done.status == 0, done.err
         wait_for_copies(made.mesh, 3)
-        made.command = str(install(wheel, wheel.parent / "pipx-run"))  # 0.2.0 has no `upgrade`
+        assert made.on("n1", "apps exec notes -- sh -c 'printf kept > data/note'").status == 0
 
         def replicas() -> set[tuple[str, str, int]]:
             placed = nodes[0].client.get("/v1/apps/whereami")["placed"]
@@ -217,7 +232,7 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
         for _ in nodes:
             read_until(process, "watching")
         process.send_signal(signal.SIGSTOP)  # it must not finish while the new version is put to work
-        assert (made.versions(), level_of(made)) == ([(NEXT, 29)] * 3, 29)
+        assert (made.versions(), level_of(made)) == ([(NEXT, MINIMUM_LEVEL)] * 4, MINIMUM_LEVEL)
         all_serve(made, "new")
         with connect(nodes[0]) as session:
             session.execute("CREATE TABLE kept AS SELECT 'by the new version' AS text")
@@ -237,7 +252,7 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
         (nodes[0].home / "die").touch()
         wait_until("n1 fails", lambda: nodes[0].pid is None)
         done = made.upgrade("--undo")
-        assert (done.status, made.versions()) == (0, [("0.2.0", 29)] * 3), done
+        assert (done.status, made.versions()) == (0, [(LAST_VERSION, MINIMUM_LEVEL)] * 4), done
 
         all_serve(made, "old")
         assert all("/root/pipx/" in Path(f"/proc/{node.pid}/cmdline").read_text() for node in nodes)
@@ -245,16 +260,54 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
         wait_for_copies(made.mesh, 3)
         with connect(nodes[2]) as session:
             assert session.execute("SELECT text FROM kept").fetchall() == [("by the new version",)]
-            readers = "SELECT rolname FROM pg_roles WHERE starts_with(rolname, 'read_')"
-            assert not session.execute(readers).fetchall()
         assert "Apache" in made.on("n3", "storage cat LICENSE").out
         assert not [path for node in nodes for path in (node.home / "lost+found").glob("*")]
 
         done = made.upgrade(ROOT, QUICK)
-        assert (done.status, made.versions(), level_of(made)) == (0, [OLD] * 3, FEATURE_LEVEL), done
+        assert (done.status, made.versions(), level_of(made)) == (0, [OLD] * 4, FEATURE_LEVEL), done
         all_serve(made, "upgraded")
         wait_until("the replicas still run", lambda: replicas() == before)
         assert "new n3" in ask(nodes[0], "SELECT * FROM notes")
+        with connect(nodes[1]) as session:
+            assert session.execute("SELECT text FROM kept").fetchall() == [("by the new version",)]
+        assert "Apache" in made.on("n4", "storage cat LICENSE").out
+        assert made.on("n4", "apps exec notes -- cat data/note").out == "kept"
         verify = f"pipx/bin/python -m cli.main backup verify {archive} --passphrase-file {passphrase}"
         done = made.boxes["n3"][0].run("root", verify)  # the old version reads what a held node has saved
         assert done.status == 0, done.err
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("commit", [RELEASED, THIRD_RELEASE], ids=["first", "third"])
+def test_an_older_mesh_stops_as_a_whole_once_all_nodes_are_reached_and_a_backup_is_confirmed(wheel, commit) -> None:
+    with site(released_build(wheel.parent, commit), ("root", USER)) as made:
+        first = made.mesh.nodes[0]
+        for words in (f"deploy --manifest {WHEREAMI}", f"storage upload {ROOT / 'LICENSE'}"):
+            done = made.on("n1", words)
+            assert done.status == 0, done.err
+        all_serve(made, "old")
+        made.command = str(install(wheel, wheel.parent / "pipx-run"))  # those versions have no `upgrade`
+        pids = [node.pid for node in made.mesh.nodes]
+
+        done = made.upgrade(ROOT, "--yes", hosts=[])
+        assert done.status != 0 and "without n2" in done.err and "`freecloud nodes remove n2`" in done.err, done
+        done = made.upgrade(ROOT)
+        assert done.status != 0 and "all nodes will stop" in done.err and "needs a backup" in done.err, done
+        assert not made.releases("n1")
+        (settings := first.home / "freecloud.toml").write_text("[limits]\nno_such_limit = 1\n")
+        done = made.upgrade(ROOT, "--yes")
+        assert done.status != 0 and "no_such_limit" in done.err and "no node was restarted" in done.err, done
+        assert [node.pid for node in made.mesh.nodes] == pids
+        settings.unlink()
+
+        process = made.begin(ROOT, "--yes", QUICK)
+        read_until(process, "starting on")
+        process.kill()  # every daemon is stopped now
+        finish(process)
+        done = made.upgrade(ROOT, "--yes", QUICK)
+        assert (done.status, made.versions(), level_of(made)) == (0, [OLD] * 2, FEATURE_LEVEL), done
+        assert made.commands() == [VERSION] * 2
+        all_serve(made, "new")
+        assert "old n2" in ask(first, "SELECT * FROM notes")
+        assert "Apache" in made.on("n2", "storage cat LICENSE").out
+        wait_until("the app runs", lambda: first.client.get("/v1/apps/whereami")["healthy"] == 3)

@@ -13,7 +13,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from cli.meshes import store
-from cli.upgrade.source import HOLD_MODULE, read_source
+from cli.upgrade.source import LEVELS_MODULE, read_source
 from daemon.cluster import level_hold
 from mesh.errors import DamagedError, UsageError
 from scheduler.runtimes.socket_rules import parse_nodes
@@ -25,7 +25,7 @@ HOLD = dict.fromkeys(("previous_version", "machine", "repeat", "undo"), "a") | {
 BUILD = {
     "freecloud-9.dist-info/METADATA": 'Requires-Dist: trio>=1,<2\nRequires-Dist: pyarrow; extra == "arrow"\n',
     "daemon/version.py": 'VERSION = "9"\nFEATURE_LEVEL = 99\n',
-    HOLD_MODULE: "",
+    LEVELS_MODULE: "MINIMUM_LEVEL = 98\n",
 }
 
 

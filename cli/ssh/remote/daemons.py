@@ -150,7 +150,7 @@ class Daemon:
 
     def _start_detached(self, start: Start) -> str:
         line = [start["python"], "-P", "-m", "cli.main", "up", "--detach", "--json", f"--home={self.home}"]
-        os.chdir(start["directory"] if Path(start["directory"]).is_dir() else "/")
+        enter_directory(start)
         umask = os.umask(start["umask"])
         try:
             done = run([*line, *arguments_of(start["flags"])], extra=start["environment"], inherit=False)
@@ -170,6 +170,10 @@ class Daemon:
 
         _wait(has_settled, START_S)
         return ""
+
+
+def enter_directory(start: Start) -> None:
+    os.chdir(start["directory"] if Path(start["directory"]).is_dir() else "/")
 
 
 def systemctl(unit: Mapping[str, Any], *words: str) -> str:

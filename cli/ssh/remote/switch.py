@@ -1,6 +1,7 @@
 """Switches one node between installations, with a journal from which any later run can finish or undo the switch.
 
 While the journal's state is "held", the node keeps its previous version's feature level, so a return is always safe.
+A node that is too old for that goes through the state "stopped" instead, from which it only goes forward.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from cli.ssh.remote.checks import problems, working_parts
-from cli.ssh.remote.daemons import Daemon, Start, systemctl
+from cli.ssh.remote.daemons import Daemon, Start, enter_directory, systemctl
 from cli.ssh.remote.installation import Installation
 from cli.ssh.remote.launchers import UPGRADED, apply, command_edits, revert, unit_edits, without_checkouts
 from cli.ssh.remote.node import SECRET_LOST, write_private
@@ -25,6 +26,15 @@ HOLD_FILE = "upgrade-hold.json"
 """See `daemon.cluster.level_hold`."""
 
 PRINT_VERSION = "from daemon.version import VERSION, FEATURE_LEVEL; print(VERSION, FEATURE_LEVEL)"
+LOAD_SETTINGS = """
+import json, os, sys
+from daemon.config.config import load_config
+from mesh.errors import FreecloudError
+try:
+    load_config(json.loads(sys.argv[1]), os.environ)
+except FreecloudError as error:
+    sys.exit(str(error))
+"""
 DETACHED = "the daemon ran in the foreground, and now runs in the background"
 MANAGED_PARTS = ("app ", "postgres")
 """These count against a new version only if they worked before it."""
@@ -75,6 +85,16 @@ class Switch:
             return found.stdout.split() == [node["version"], str(node["feature_level"])]
         return False
 
+    def check_settings(self, python: str) -> None:
+        """Raise if the version of this Python would refuse the running daemon's settings."""
+        start = self.daemon.describe()
+        flags = {name.replace("-", "_"): value for name, value in start["flags"].items()}
+        command = [python, "-P", "-c", LOAD_SETTINGS, json.dumps({**flags, "home": str(self.daemon.home)})]
+        enter_directory(start)
+        done = run(command, extra=without_checkouts(start["environment"]), inherit=False)
+        if done.returncode:
+            raise Failure("the new version refuses this node's settings", why=cause(done))
+
     def forward(self, python: str, advice: Mapping[str, str]) -> list[str]:
         """Restart the node with this Python, or else as it ran before. Return notices."""
         notices = self._begin(python, advice)
@@ -97,30 +117,63 @@ class Switch:
 
     def _begin(self, python: str, advice: Mapping[str, str]) -> list[str]:
         """Write the journal. A node that is held already keeps the version to which it would return."""
-        status, start, old = self.daemon.get("/v1/status"), self.daemon.describe(), self.journal
-        node = status["node"]
-        known = [str(Path(start["python"]).with_name("freecloud")), *old.get("commands", ())]
-        installation = self._installation
-        edits, notices = command_edits(known, installation.link, python, installation.releases)
-        commands = list(edits)
-        edits |= unit_edits(start["unit"], python) if start["unit"] else {}
+        start = self.daemon.describe()
+        plan, notices = self._plan(start, python)
         if self.is_held:
-            edits = {path: (old["edits"].get(path, texts)[0], texts[1]) for path, texts in edits.items()}
+            original = self.journal["edits"]
+            plan["edits"] = {path: (original.get(path, texts)[0], texts[1]) for path, texts in plan["edits"].items()}
         else:
+            status = self.daemon.get("/v1/status")
             self.journal = {
                 "home": str(self.daemon.home),
                 "previous": start,
-                "version": node["version"],
-                "level": node["feature_level"],
+                "version": status["node"]["version"],
+                "level": status["node"]["feature_level"],
                 "can_return": self.can_return(),
                 "worked": working_parts(self.daemon),
                 "warned": " ".join(status["warnings"]),
                 "held_pythons": [],
             }
         self.journal["held_pythons"].append(python)
+        self._save(state="held", **plan, advice=dict(advice), pid=None)
+        return notices
+
+    def _plan(self, start: Start, python: str) -> tuple[dict[str, Any], list[str]]:
+        """Return the journal's fields that say how to start the node with this Python, and notices."""
+        known = [str(Path(start["python"]).with_name("freecloud")), *self.journal.get("commands", ())]
+        edits, notices = command_edits(known, self._installation.link, python, self._installation.releases)
+        commands = list(edits)
+        if start["unit"]:
+            edits |= unit_edits(start["unit"], python)
+        if start["is_foreground"]:
+            notices.append(DETACHED)
+        if start["loses_secret"]:
+            notices.append(SECRET_LOST)
         new: Start = {**start, "python": python, "environment": without_checkouts(start["environment"])}
-        self._save(state="held", new=new, edits=edits, commands=commands, advice=dict(advice), pid=None)
-        return notices + [DETACHED] * start["is_foreground"] + [SECRET_LOST] * start["loses_secret"]
+        return {"new": new, "edits": edits, "commands": commands}, notices
+
+    def stop_for(self, python: str) -> list[str]:
+        """Stop the node, so that its next start uses this Python and has no hold. Return notices."""
+        start = self.daemon.describe()
+        plan, notices = self._plan(start, python)
+        self.journal = {"home": str(self.daemon.home), "previous": start, "worked": [], "warned": ""}
+        self._save(state="stopped", **plan, pid=None)
+        self._leave_previous()
+        return notices
+
+    def start_stopped(self) -> None:
+        """Start the node on its new version if `stop_for` was begun, in this run or an earlier one."""
+        if self.journal.get("state") != "stopped":
+            return
+        if self.daemon.python() in ("", self.journal["previous"]["python"]):  # else a reboot or the owner started it
+            self._leave_previous()
+            self.daemon.start(self.journal["new"])
+        self._save(state="done", edits={}, pid=self.daemon.pid())
+
+    def _leave_previous(self) -> None:
+        self.daemon.stop(self.journal["previous"])
+        self._point(self.journal["edits"])
+        self._hold.unlink(missing_ok=True)
 
     def resume(self, advice: Mapping[str, str]) -> None:
         """Take over a node that an earlier run has switched. It may have been restarted since."""

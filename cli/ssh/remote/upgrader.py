@@ -78,6 +78,7 @@ class Upgrader(Agent):
                 raise Failure("another `freecloud upgrade` is working on this node", hint="try again later")
             time.sleep(0.2)
         switch.load()
+        switch.start_stopped()
         if was_down := switch.is_held and not self._answers(DOWN_S):
             switch.back()
         start, status = switch.daemon.describe(), switch.daemon.get("/v1/status")
@@ -95,7 +96,7 @@ class Upgrader(Agent):
     def mesh(self) -> Answer:
         daemon = self._switch.daemon
         keys = ("id", "name", "state", "trusted", "hosted", "version", "feature_level")
-        nodes = [{key: node[key] for key in keys} for node in daemon.get("/v1/nodes")["nodes"]]
+        nodes = [{key: node.get(key) for key in keys} for node in daemon.get("/v1/nodes")["nodes"]]
         return {"nodes": nodes, "feature_level": daemon.get("/v1/status")["mesh"]["feature_level"]}
 
     def has_release(self, name: str) -> Answer:
@@ -127,8 +128,17 @@ class Upgrader(Agent):
     def can_stop(self) -> Answer:
         return stop_check(self._switch.daemon)
 
+    def check_settings(self, name: str) -> None:
+        self._switch.check_settings(self._python_of(name))
+
     def switch(self, name: str, advice: Mapping[str, str]) -> Answer:
-        return {"notices": self._switch.forward(str(self.installation.releases / name / "bin" / "python"), advice)}
+        return {"notices": self._switch.forward(self._python_of(name), advice)}
+
+    def stop_for(self, name: str) -> Answer:
+        return {"notices": self._switch.stop_for(self._python_of(name))}
+
+    def start_stopped(self) -> None:
+        self._switch.start_stopped()
 
     def resume(self, advice: Mapping[str, str] | None) -> None:
         self._switch.resume(advice or self._switch.journal["advice"])
@@ -156,10 +166,13 @@ class Upgrader(Agent):
         self.installation.unlock()
 
     def guard(self) -> None:
-        """Return a held node to its previous version if it dies soon after the CLI has gone. A new run ends this."""
+        """Start a stopped node once the CLI has gone, and return a held one that dies soon. A new run ends this."""
         self.installation.clean()
         self.installation.unlock()
-        if self._lock is None or not self._switch.is_held:
+        if self._lock is None:
+            return
+        self._switch.start_stopped()
+        if not self._switch.is_held:
             return
         switch, until, pids = self._switch, time.monotonic() + GUARD_S, set()
         seen_at = time.monotonic()
@@ -175,6 +188,9 @@ class Upgrader(Agent):
             seen_at = time.monotonic() if self._answers(0) else seen_at
             if time.monotonic() - seen_at > DOWN_S or len(pids) > RESTARTS_MAX:
                 switch.back()
+
+    def _python_of(self, name: str) -> str:
+        return str(self.installation.releases / name / "bin" / "python")
 
     def _answers(self, wait_s: float) -> bool:
         until = time.monotonic() + wait_s

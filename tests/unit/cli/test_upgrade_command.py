@@ -14,7 +14,7 @@ import pytest
 from cli.service import unit
 from cli.ssh.remote import launchers, switch
 from cli.ssh.remote.checks import old_obstacles, stop_check
-from cli.upgrade.source import HOLD_MODULE, normal_forms, read_source
+from cli.upgrade.source import LEVELS_MODULE, normal_forms, read_source
 from daemon.cluster import level_hold
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UsageError
@@ -23,7 +23,7 @@ FILES = {
     "freecloud-1.0.dist-info/METADATA": 'Name: freecloud\nRequires-Dist: a<2,>=1\nRequires-Dist: b; extra == "arrow"\n',
     "daemon/__init__.py": "",
     "daemon/version.py": 'VERSION = "1.0"\nFEATURE_LEVEL = 40\n',
-    HOLD_MODULE: "",
+    LEVELS_MODULE: "MINIMUM_LEVEL = 39\n",
 }
 
 
@@ -40,13 +40,15 @@ def test_two_builds_of_one_version_are_different_releases(tmp_path: Path) -> Non
     second = read_source(wheel_of(tmp_path / "second.whl", FILES | {"daemon/__init__.py": "fixed"}), tmp_path)
     assert (first.version, first.level, first.packages, first.arrow) == ("1.0", 40, ("daemon",), ("b",))
     assert normal_forms(first.requirements) == normal_forms(["A >=1, <2"]) != normal_forms(["a>=1,<3"])
+    assert first.minimum_level == 39
     assert first.release != second.release
 
 
 @pytest.mark.parametrize(
     ("changes", "cause"),
     [
-        ({HOLD_MODULE: None}, "older than `freecloud upgrade`"),
+        ({LEVELS_MODULE: None}, "older than this command"),
+        ({LEVELS_MODULE: ""}, "does not name a minimum feature level"),
         ({"freecloud-1.0.dist-info/METADATA": None}, "not a wheel of freecloud"),
         ({"daemon/version.py": None}, "incomplete"),
         ({"daemon/version.py": 'VERSION = "../x"\nFEATURE_LEVEL = 40\n'}, "does not name a version"),

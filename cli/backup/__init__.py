@@ -1,1 +1,1 @@
-"""The `freecloud backup` commands: one encrypted archive of a whole mesh."""
+"""The `freecloud backup` commands: one encrypted archive of a whole mesh, and extracting from it."""

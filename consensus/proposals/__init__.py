@@ -1,1 +1,1 @@
-"""Proposing entries, forwarding them to the leader, and linearizable reads."""
+"""Proposing entries exactly once, forwarding them to the leader, and linearizable reads."""

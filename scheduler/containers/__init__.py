@@ -1,1 +1,1 @@
-"""Runs containers, and the tools that build and unpack their images, under the shim."""
+"""Runs containers, and the tools that build and unpack their images, under the shim: namespaces, network and runc."""

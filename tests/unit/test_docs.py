@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import shlex
 import tomllib
@@ -78,11 +79,15 @@ def test_example_commands_are_accepted_by_the_parsers() -> None:
         assert parser_of(command).parse(arguments).run, example
 
 
-def test_the_architecture_page_lists_every_source_folder() -> None:
-    folders = {name(path.parent) for path in python_files(*PACKAGES) if path.name != "__init__.py"}
-    text = read("docs/design/architecture.md")
-    unlisted = sorted(folder for folder in folders if f" `{folder}/`" not in text)
-    assert not [folder for folder in unlisted if "/catalog/entries/" not in folder]
+def test_every_source_folder_describes_itself() -> None:
+    folders = {path.parent for path in python_files(*PACKAGES) if "/catalog/entries/" not in name(path)}
+    assert len(folders) > len(PACKAGES)
+    assert not sorted(name(folder) for folder in folders if not package_docstring(folder))
+
+
+def package_docstring(folder: Path) -> str | None:
+    path = folder / "__init__.py"
+    return ast.get_docstring(ast.parse(path.read_text())) if path.exists() else None
 
 
 @pytest.mark.parametrize("page", GENERATED)

@@ -1,1 +1,1 @@
-"""`freecloud db postgres`: the managed PostgreSQL server."""
+"""`freecloud db postgres` and `db move`: the managed PostgreSQL server."""

@@ -1,1 +1,1 @@
-"""The routes for user accounts and their sessions."""
+"""The routes for users, their sessions, signing in with a password, and the caller's own account."""

@@ -1,1 +1,1 @@
-"""Routes that deploy from a Git repository, follow a branch, and store credentials."""
+"""The routes for deploys from Git, followed branches, credentials and webhooks."""

@@ -1,1 +1,1 @@
-"""The routes for compose projects."""
+"""The routes for compose projects: plans, deploys, logs and removal."""

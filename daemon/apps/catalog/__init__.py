@@ -1,1 +1,1 @@
-"""The catalog: entries that describe programs, and the questions that they ask."""
+"""The catalog: entries that describe programs, and the questions that they ask. The entries are in `entries/`."""

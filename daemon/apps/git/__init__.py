@@ -1,1 +1,1 @@
-"""Deploys from Git: repository URLs and credentials, sandboxed fetches, and following a branch."""
+"""Deploys from Git: repository URLs and credentials, sandboxed fetches, and the leader's following of branches."""

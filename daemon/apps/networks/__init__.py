@@ -1,1 +1,1 @@
-"""Networks that containers of different projects share."""
+"""Networks that containers of different projects share: their members and host names."""

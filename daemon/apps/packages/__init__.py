@@ -1,1 +1,1 @@
-"""Runtimes and tools from conda-forge, for the builds and replicas of apps."""
+"""Locks and installs runtimes and tools from conda-forge, for the builds and replicas of apps."""

@@ -1,4 +1,7 @@
-"""Compose projects and apps with processes: their members, the order of a deploy, and its lock."""
+"""Compose projects and apps with processes: their members, the order of a deploy, and its lock.
+
+It also derives the manifests of an app's processes.
+"""
 
 LOCK_PREFIX = "project:"
 """With a project's name, the internal secret that exists while a client changes the project."""

@@ -1,1 +1,1 @@
-"""Runs the snapshots, moves and restores of the volumes on this node."""
+"""Runs the snapshots, moves and restores of this node's volumes, serves their repositories, and checks requests."""

@@ -1,1 +1,1 @@
-"""Installs and updates the programs of the catalog."""
+"""Installs and updates the programs of the catalog, and cleans up after a failed install."""

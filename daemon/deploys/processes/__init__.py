@@ -1,1 +1,1 @@
-"""Releases an app and its processes as one."""
+"""Releases an app and its processes as one. The leader finishes a release that was interrupted."""

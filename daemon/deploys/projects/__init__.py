@@ -1,1 +1,1 @@
-"""Plans, deploys and rollbacks of compose projects."""
+"""Plans, deploys, checkpoints and rollbacks of compose projects."""

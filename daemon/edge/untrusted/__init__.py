@@ -1,1 +1,1 @@
-"""Untrusted nodes and the trusted peers that serve them."""
+"""Untrusted nodes and the trusted peers that serve them: their orders and reports."""

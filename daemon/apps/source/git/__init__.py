@@ -1,1 +1,1 @@
-"""The files that git ignores, determined without running git."""
+"""Reads the files that git ignores, and a checkout's commit, without running git."""

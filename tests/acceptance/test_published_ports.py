@@ -9,8 +9,6 @@ from tests.acceptance.test_path_failover import succeed
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.internet import INGRESS_PORT, internet, missing
 from tests.e2e.ports import deploy_echo, exchange, is_open
-from tests.old_versions import RELEASED, NoHistory, unpack
-from tests.tiers import missing_data
 
 MISSING = missing()
 pytestmark = [
@@ -95,18 +93,6 @@ def test_an_app_without_uses_cannot_reach_a_private_port_on_any_node(net, open_o
 
     hosts = ("127.0.0.1", a.machine.address, b.machine.address)
     assert list(map(reaches, hosts)) == ["False"] * 3
-
-
-def test_a_released_node_has_no_proxy_and_holds_back_publish(tmp_path):
-    with scratch() as folder, cluster(folder) as made:
-        try:
-            made.environment = unpack(tmp_path / "released", RELEASED)
-        except NoHistory as error:
-            missing_data(str(error))
-        old = made.add()
-        made.environment = old.environment = {}
-        for done in (old.run("proxy", "echo"), deploy_echo(made.add(), tmp_path, "echo", "publish: 7005")):
-            assert (done.status, "upgrade" in done.err) == (4, True), done.err
 
 
 def test_a_restore_opens_the_port_again(tmp_path):

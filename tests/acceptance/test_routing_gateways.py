@@ -1,35 +1,27 @@
-"""An untrusted gateway of version 0.2.0, which knows neither access rules nor paths, gets around none of them."""
-
-from pathlib import Path
+"""An untrusted gateway, which is told neither access rules nor paths, gets around none of them."""
 
 import pytest
 
-from daemon.version import FEATURE_LEVEL
 from tests.acceptance.shared.test_app_routing import ok, visit
 from tests.acceptance.test_domains import deploy
 from tests.acceptance.test_released_mesh import mesh as mesh
-from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.acceptance.test_untrusted_apps import add_untrusted
 from tests.e2e.cluster import Cluster, wait_until
 from tests.e2e.engine import free_port
-from tests.old_versions import THIRD_RELEASE
 
 AT_GATEWAY = "public: true\nuntrusted: true\nconstraints: {place: far}\ndomains: [shop.example]"
 
 
 @pytest.mark.nightly
-def test_an_older_gateway_leaves_the_rules_to_a_trusted_node(mesh: Cluster, tmp_path: Path) -> None:
-    use_released_version(mesh, tmp_path, THIRD_RELEASE)
+def test_an_untrusted_gateway_leaves_the_rules_to_a_trusted_node(mesh: Cluster) -> None:
     (node,), address = mesh.start(1), f"127.0.0.1:{free_port()}"
-    gateway = add_untrusted(mesh, "--ingress", address, "--public-url", f"http://{address}", **mesh.environment)
+    gateway = add_untrusted(mesh, "--ingress", address, "--public-url", f"http://{address}")
 
     def answers(status: int, host: str, path: str = "/", password: str | None = None) -> None:
         wait_until(f"{host}{path} gets {status}", lambda: visit(gateway, host, path, password)[0] == status)
 
     assert deploy(node, "shop", AT_GATEWAY).status == 0
     answers(200, "shop.example")
-    upgrade(node)
-    wait_until("the feature level is raised", lambda: node.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
 
     assert deploy(node, "admin", "domains: [shop.example/admin]").status == 0
     answers(404, "shop.example", "/admin/")

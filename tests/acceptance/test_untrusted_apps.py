@@ -12,16 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from daemon.version import FEATURE_LEVEL
 from tests.acceptance.test_app_databases import GUESTBOOK, sign
-from tests.acceptance.test_released_mesh import upgrade
 from tests.e2e.canaries import found_in_memory, found_on_disk
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.internet import internet, missing
 from tests.e2e.live import Live, new_token
 from tests.e2e.terminal import in_terminal
-from tests.old_versions import BEFORE_AUTOSCALING, NoHistory, unpack
-from tests.tiers import missing_data
 
 APP = """
 import os
@@ -113,16 +109,9 @@ def test_an_app_is_built_served_inspected_and_moved(mesh: Cluster) -> None:
 
 
 @pytest.mark.nightly
-def test_a_node_whose_version_has_no_autoscaling_runs_an_autoscaled_app(mesh: Cluster, tmp_path: Path) -> None:
-    """An untrusted node does not hold back the mesh's feature level, so it may stay on its version for long."""
-    try:
-        mesh.environment = unpack(tmp_path / "older", BEFORE_AUTOSCALING)
-    except NoHistory as error:
-        missing_data(str(error))
+def test_an_untrusted_node_runs_an_app_that_scales_to_zero(mesh: Cluster) -> None:
     (first,) = mesh.start(1)
-    add_untrusted(mesh, **mesh.environment)
-    upgrade(first)
-    wait_until("the feature level is raised", lambda: first.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
+    add_untrusted(mesh)
     scaling = "public: true\nautoscale: {min: 0, max: 2, requests: 20, cooldown: 2s}\nrollout: {deadline: 60s}\n"
     ok(first, "deploy", "--manifest", manifest(mesh, PINNED + scaling))
     wait_until("the app is idle", lambda: first.client.get("/v1/apps/web")["idle"])

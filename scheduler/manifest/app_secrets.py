@@ -20,9 +20,6 @@ from scheduler.manifest.manifest import Manifest
 APP_SECRETS = "env:"
 """Prefix of the record's name. The colon keeps it apart from every secret that a user can name."""
 
-PENDING_LEVEL = 22
-"""The feature level that adds batches."""
-
 EMPTY_BATCH = b"{}"
 
 

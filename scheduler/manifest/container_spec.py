@@ -7,12 +7,6 @@ from dataclasses import field
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
 
-CONTAINERS_LEVEL = 27
-"""The feature level that adds `image`, `dockerfile`, the other container keys, and compose projects."""
-
-DOCKER_DEFAULTS_LEVEL = 30
-"""The feature level that adds `Container.docker_defaults`, `ulimits` and `restart.policy`."""
-
 CONTAINER = "container"
 """The `runtime` of an app with `image` or `dockerfile`."""
 

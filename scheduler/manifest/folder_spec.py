@@ -7,9 +7,6 @@ from collections.abc import Iterable
 
 from mesh.dataclass import dataclass
 
-FOLDERS_LEVEL = 30
-"""The feature level that adds `folders`, `node`, and the shares in a node's gossip record."""
-
 SYSTEM_PATH = re.compile(
     r"/|/(etc|usr|var|var/lib|var/log|home)|/etc/(passwd|group|shadow|hosts|hostname|resolv\.conf|machine-id|os-release)"
     r"|/(proc|sys|dev|run(?!/media(/|$))|boot|bin|sbin|lib|lib64|var/run|var/lib/docker|var/log/journal|etc/ssl/certs"

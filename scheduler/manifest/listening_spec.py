@@ -25,8 +25,3 @@ class Listening:
     @property
     def may_be_worker(self) -> bool:
         return self.is_kind_auto and self.found_kind != FOUND_WEB
-
-    @property
-    def used_keys(self) -> dict[str, bool]:
-        """Whether each of the two is used, for the check of the feature level."""
-        return {"kind: auto": self.is_kind_auto, "listen": self.is_followed}

@@ -7,70 +7,21 @@ format, so a release that an older version deployed keeps its meaning after an u
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import field, replace
 from enum import Enum
 from functools import lru_cache
 
-from mesh.added_fields import added, at_level
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
-from mesh.errors import UpgradeNeeded, UsageError
-from mesh.port_keys import UDP_LEVEL
+from mesh.errors import UsageError
 from mesh.versioned import Codec
-from scheduler.manifest.container_spec import CONTAINERS_LEVEL, MEMORY_LIMIT_BYTES, Container
-from scheduler.manifest.domain_names import is_plain_host
-from scheduler.manifest.folder_spec import FOLDERS_LEVEL, HostFolder
+from scheduler.manifest.container_spec import MEMORY_LIMIT_BYTES, Container
+from scheduler.manifest.folder_spec import HostFolder
 from scheduler.manifest.listening_spec import Listening
 from scheduler.manifest.upgrades import UPGRADES
-from scheduler.postgres.extensions import POSTGIS, POSTGIS_LEVEL
 
 MANIFEST = Codec()
 """Its limits (64 KiB of text, 10,000 items) are far above what `parse` lets through."""
-
-APPS_LEVEL = 13
-"""The feature level that adds builds, static sites, workers, release commands, cron jobs and domains."""
-
-UNTRUSTED_APPS_LEVEL = 15
-"""The feature level that adds public apps, and replicas on untrusted and hosted nodes."""
-
-AUTOSCALE_LEVEL = 18
-"""The feature level that adds `autoscale`."""
-
-S3_LEVEL = 19
-"""The feature level that adds access keys and `bucket`."""
-
-STOP_LEVEL = 22
-"""The feature level that adds `stop`."""
-
-PACKAGES_LEVEL = 23
-"""The feature level that adds `packages`, `versions`, uv, `generated_secrets`, `sticky` and `http`."""
-
-SETTINGS_LEVEL = 23
-"""The feature level that adds stored settings, a release's origin, and stopped apps."""
-
-VOLUMES_LEVEL = 24
-"""The feature level that adds `volumes`."""
-
-SERVICES_LEVEL = 24
-"""The feature level that adds `kind: service`, `port`, `uses` and `publish`."""
-
-POSTGRES_LEVEL = 25
-"""The feature level that adds `database: {engine: postgres}` and `extensions`."""
-
-DIRECT_LEVEL = 26
-"""The feature level that adds `database.direct`, and `bucket` for apps with `untrusted: hosted`."""
-
-GIT_LEVEL = 29
-"""The feature level that adds deploys from Git, tokens for one app, and `Commit`."""
-
-DEFAULTS_LEVEL = 30
-"""The feature level that adds measured memory, updates in place, and Docker's defaults for containers."""
-
-ROUTING_LEVEL = 30
-"""The feature level that adds `http.allow`, `http.password`, and domains other than plain host names of apps."""
-
-GROUP_LEVEL = 30
-"""The feature level that adds `processes` and the servers from the catalog."""
 
 INSIDE = "inside"
 """The entry of `http.allow` that stands for a node's inside visitors."""
@@ -106,7 +57,7 @@ VOLUME_NAME = r"[a-z0-9]([a-z0-9-]{0,28}[a-z0-9])?"
 
 DATABASE = "database:"
 """What the secret with the database access of an app is called, and then by the app: no secret of a user's can be. It
-stands among a release's secrets, so that older programs can read releases that have one."""
+stands among a release's secrets."""
 
 ENGINE = DATABASE + "engine:"
 """With an attached database's name, a secret that holds that name. A release lists it after its `DATABASE` secret."""
@@ -552,123 +503,8 @@ def show_duration(seconds: float) -> str:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Encode a manifest for a release, in the oldest format that can hold it."""
-    return MANIFEST.encode_oldest(manifest)
-
-
-def fit_to_level(manifest: Manifest, level: int) -> Manifest:
-    """Return the manifest in a form that every node of a mesh at this feature level can read.
-
-    Raises:
-        UpgradeNeeded: The manifest uses a feature that some node lacks.
-    """
-    if manifest.container is not None:
-        _require_container_level(manifest.container, level)
-    is_reserved = manifest.resources.memory_reserved_bytes is not None
-    newest = {"resources.memory_reserved": is_reserved, "url_variable": manifest.url_variable}
-    _require_level(newest | manifest.listening.used_keys | _part_keys(manifest), level, DEFAULTS_LEVEL)
-    _require_level(_group_keys(manifest), level, GROUP_LEVEL)
-    _require_level({"folders": manifest.folders, "node": manifest.node}, level, FOLDERS_LEVEL)
-    _require_level(_routing_keys(manifest), level, ROUTING_LEVEL)
-    _require_level(_database_keys(manifest), level, DEFAULTS_LEVEL)
-    _require_level({"extensions: [postgis]": POSTGIS in manifest.extensions}, level, POSTGIS_LEVEL)
-    hosted = {"direct: true": manifest.is_direct, "bucket": manifest.hosted and manifest.bucket}
-    _require_level(hosted, level, DIRECT_LEVEL)
-    postgres = {"database: {engine: postgres}": manifest.wants_postgres, "extensions": manifest.extensions}
-    _require_level(postgres, level, POSTGRES_LEVEL)
-    services = {
-        "kind: service": manifest.kind is AppKind.SERVICE,
-        "uses": manifest.network.uses,
-        "publish": manifest.network.publish,
-        "port": manifest.network != Network(),
-    }
-    _require_level(services, level, SERVICES_LEVEL)
-    _require_level({"volumes": manifest.volumes}, level, VOLUMES_LEVEL)
-    recent = {
-        "packages": manifest.packages.listed,
-        "versions": manifest.packages.versions,
-        f"install: {manifest.install}": manifest.uses_uv,
-        "sticky": manifest.http.sticky,
-        "http": manifest.http != Http(),
-        "generated_secrets": manifest.generated_secrets,
-    }
-    _require_level(recent, level, PACKAGES_LEVEL)
-    _require_level({"stop": manifest.stop != Stop()}, level, STOP_LEVEL)
-    _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
-    _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
-    _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)
-    manifest = at_level(manifest, level)
-    if level < GIT_LEVEL:
-        manifest = replace(manifest, commit=Commit())
-    if level < SETTINGS_LEVEL:
-        manifest = replace(manifest, stored=(), origin=Origin())
-    if level >= APPS_LEVEL:
-        return manifest
-    used = {
-        "kind": manifest.kind is not AppKind.WEB,
-        "runtime: static": manifest.runtime == STATIC,
-        f"install: {manifest.install}": manifest.install.rpartition("/")[2] in ("pyproject.toml", "package.json"),
-        "build": manifest.build,
-        "release_command": manifest.release_command,
-        "cron": manifest.cron,
-        "domains": manifest.domains,
-        f"database: {manifest.database_app}": manifest.database_app not in ("", manifest.name),
-    }
-    _require_level(used, level, APPS_LEVEL)
-    return replace(manifest, replicas_set=False, deadline_set=False)
-
-
-def _require_container_level(container: Container, level: int) -> None:
-    _require_level({"image": container.image, "dockerfile": container.dockerfile}, level, CONTAINERS_LEVEL)
-    _require_level({"dockerfile.text": container.dockerfile and container.dockerfile.text}, level, DEFAULTS_LEVEL)
-    _require_level({"ulimits": container.ulimits, "restart.policy": container.may_complete}, level, DEFAULTS_LEVEL)
-    ports = {"publish: PORT/udp": container.udp_ports, "publish: ADDRESS:PORT": container.port_hosts}
-    _require_level(ports, level, UDP_LEVEL)
-    _require_level({"networks": container.networks, "internal": container.is_internal}, level, DEFAULTS_LEVEL)
-
-
-def _part_keys(manifest: Manifest) -> dict[str, object]:
-    return {
-        "also_install": manifest.also_install,
-        "raise_versions": manifest.raises_versions,
-        f"install: {manifest.install}": manifest.install.rpartition("/")[2] in NODE_LISTS[1:],
-        f"root: {manifest.root}": manifest.has_front_end,
-    }
-
-
-def _database_keys(manifest: Manifest) -> dict[str, object]:
-    return {"database.locale": manifest.locale, "database.scratch_databases": manifest.scratch_databases}
-
-
-def _group_keys(manifest: Manifest) -> dict[str, object]:
-    servers = {**dict(manifest.servers), "server_variables": manifest.server_variables}
-    return {"processes": manifest.processes or manifest.main_app, **servers}
-
-
-def _routing_keys(manifest: Manifest) -> dict[str, object]:
-    guard = manifest.guard
-    domains = {f"domains: [{name}]": not is_plain_host(name) for name in manifest.domains}
-    return {
-        "http.allow": guard.allow,
-        "http.password": guard.password,
-        "http.keep_path": manifest.keeps_path,
-        **domains,
-    }
-
-
-def require_settings_level(command: str, level: int) -> None:
-    """Raise UpgradeNeeded unless every node knows stored settings and stopped apps."""
-    _require_level({command: True}, level, SETTINGS_LEVEL)
-
-
-def _require_level(used: Mapping[str, object], level: int, needed: int) -> None:
-    for key, is_used in used.items():
-        if is_used and level < needed:
-            raise UpgradeNeeded(
-                f"`{key}` needs a newer version on every trusted node",
-                why=f"the mesh is at feature level {level}, and this needs {needed}",
-                hint="upgrade the remaining nodes",
-            )
+    """Encode a manifest for a release."""
+    return MANIFEST.encode(manifest)
 
 
 @lru_cache(maxsize=16 * 1024)  # every look at the cluster decodes every release of the ledger

@@ -6,7 +6,7 @@ The same rule applies when replicas are placed and when an untrusted node is sen
 from __future__ import annotations
 
 from consensus.ledger.records import Member
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest
+from scheduler.manifest.manifest import Manifest
 
 
 def may_run(manifest: Manifest, member: Member, is_hosted: bool) -> bool:
@@ -25,8 +25,3 @@ def distrust(manifest: Manifest, member: Member, is_hosted: bool) -> str | None:
     if manifest.hosted and not is_hosted:
         return "is untrusted and not hosted, and the manifest sets `untrusted: hosted`"
     return "is untrusted, and an exclusive app runs only on trusted nodes" if manifest.exclusive else None
-
-
-def takes_orders(member: Member, mesh_level: int) -> bool:
-    """Return whether this is an untrusted member that can be sent orders and asked for reports."""
-    return not member.trusted and min(member.feature_level, mesh_level) >= UNTRUSTED_APPS_LEVEL

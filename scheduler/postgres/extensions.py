@@ -9,9 +9,6 @@ from mesh.errors import UsageError
 POSTGIS = "postgis"
 """The name of both the extension and its package, which the server gets when a database first needs it."""
 
-POSTGIS_LEVEL = 30
-"""An upgrade through an older node would leave the package out."""
-
 SAFE_EXTENSIONS = (
     "autoinc", "bloom", "dict_xsyn", "earthdistance", "insert_username", "intagg", "moddatetime", "pg_stat_statements",
     "pgrowlocks", POSTGIS, "sslinfo", "vector",

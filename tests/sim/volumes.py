@@ -38,9 +38,10 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     for_volumes,
 )
+from daemon.version import FEATURE_LEVEL
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
-from scheduler.manifest.manifest import VOLUMES_LEVEL, Manifest, VolumeSpec, encode_manifest
+from scheduler.manifest.manifest import Manifest, VolumeSpec, encode_manifest
 from scheduler.planning.planner import TermPlanner
 from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S
 from scheduler.volumes.steps import Step, fill_sources, may_save, may_write, next_step
@@ -72,7 +73,7 @@ class Recorded(LedgerState):
 class Node:
     def __init__(self, world, number):
         self.world = world
-        self.member = replace(member(number), feature_level=VOLUMES_LEVEL)
+        self.member = replace(member(number), feature_level=FEATURE_LEVEL)
         self.id = self.member.node_id
         self.folders, self.filled, self.fence = {}, {}, 0  # on disk
         self.writer = None  # the assignment and the folder of the running process
@@ -207,7 +208,7 @@ class World:
         self.script.invite(uses=2)
         for node in self.nodes[1:]:
             self.script.say(Admit("t", node.member, ()))
-        self.script.say(RaiseFeatureLevel(VOLUMES_LEVEL))
+        self.script.say(RaiseFeatureLevel(FEATURE_LEVEL))
         self.planner, self.term, self.scripts = TermPlanner(), 1, {}
         self.acknowledged, self.committed, self.is_faulty = set(), [], True
         self.long_cut_at = 60.0

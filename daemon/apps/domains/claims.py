@@ -8,13 +8,9 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_domains import AddDomain, for_domains
-from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.domains.ownership import CLAIM_S, domain_conflict, public_names
 from daemon.base.clock import deadline_in
-from daemon.cluster.level_check import require_level
 from mesh.errors import ConflictError, FreecloudError
-from scheduler.manifest.domain_names import is_plain_host
-from scheduler.manifest.manifest import ROUTING_LEVEL
 
 STEP_S = 10.0
 
@@ -40,12 +36,6 @@ async def claim_domain(ledger: Ledger, wanted: AddDomain) -> None:
             if waiting.cancelled_caught:
                 why = "another app is being deployed with it"
                 raise ConflictError(f"cannot add domain {wanted.name}", why=why, hint="try again")
-
-
-def check_level(state: LedgerState, wanted: AddDomain) -> None:
-    """Raise UpgradeNeeded for a path, a wildcard, a redirect or webhooks, unless every trusted node knows them."""
-    if not wanted.app or not is_plain_host(wanted.name):
-        require_level(state, ROUTING_LEVEL, f"cannot add domain {wanted.name} until every trusted node is upgraded")
 
 
 async def _claim(ledger: Ledger, wanted: AddDomain) -> bool:

@@ -18,11 +18,11 @@ from daemon.sql.direct_access import direct_apps, risks
 from daemon.sql.direct_variables import direct_variables, is_local_host
 from daemon.sql.replica_secrets import replica_variables
 from daemon.startup.features import FEATURES
-from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
+from mesh.errors import ManifestError, RefusedError
 from query.attached.address import PEM, parse_url
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.flat_yaml import flatten, unflatten
-from scheduler.manifest.manifest import DIRECT_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from scheduler.shared_databases import check_direct
@@ -34,10 +34,8 @@ URL = "postgresql://owner:hunter2@ep-1.neon.example:5432/main?sslmode=require&ch
 VALUES = {"database:shop": "role", "database:engine:neon": "neon", "database:direct:neon": "url:1", "url:1": URL}
 
 
-def mesh(level: int = DIRECT_LEVEL, without: str = "") -> LedgerState:
+def mesh(without: str = "") -> LedgerState:
     state = three_members()
-    for node in (PLAIN, HOSTED):
-        state._facts.members[node] = replace(state.members[node], feature_level=level)
     set_secrets(state, *VALUES.keys() - {without})
     return state
 
@@ -57,8 +55,6 @@ def test_the_key_survives_a_release_and_a_change_of_settings() -> None:
     assert parse(unflatten("shop", flatten(TEXT))).is_direct
     assert parse(unflatten("shop", flatten(TEXT) | {"database": settings_of(manifest)["database"]})).is_direct
     assert not parse(TEXT.replace("direct: true", "direct: false")).is_direct
-    with pytest.raises(UpgradeNeeded, match="`direct: true` needs a newer version"):
-        fit_to_level(manifest, DIRECT_LEVEL - 1)
 
 
 @pytest.mark.parametrize(
@@ -102,16 +98,16 @@ def test_a_hosted_replica_gets_the_servers_url_and_its_parts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("level", "without", "text"),
+    ("without", "text"),
     [
-        (DIRECT_LEVEL, "database:direct:neon", TEXT),
-        (DIRECT_LEVEL, "url:1", TEXT),
-        (DIRECT_LEVEL, "", TEXT.replace(", direct: true", "")),
+        ("database:direct:neon", TEXT),
+        ("url:1", TEXT),
+        ("", TEXT.replace(", direct: true", "")),
     ],
     ids=["withdrawn", "detached", "not asked for"],
 )
-def test_any_other_hosted_replica_gets_the_tunnel(level: int, without: str, text: str) -> None:
-    variables = variables_on_hosted(mesh(level, without), text)
+def test_any_other_hosted_replica_gets_the_tunnel(without: str, text: str) -> None:
+    variables = variables_on_hosted(mesh(without), text)
     assert variables["DATABASE_URL"] == "postgresql://app_shop:role@127.0.0.1:6754/neon"
     assert "hunter2" not in str(variables)
 

@@ -9,9 +9,10 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Assignment, HostedNode, Release, ReleaseState, SecretRecord
 from daemon.edge.untrusted.orders import OrdersVersion
 from daemon.edge.untrusted.reports import Presence, Report
+from daemon.version import FEATURE_LEVEL
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
-from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, encode_manifest
+from scheduler.manifest.manifest import Manifest, encode_manifest
 from tests.unit.consensus.test_ledger_state import Script
 from tests.unit.scheduler.cluster import member
 
@@ -23,9 +24,9 @@ REPORT = Report(b"1", Presence.RUNNING, OrdersVersion(), "0.1.0", 1.0, 1 << 30, 
 def three_members() -> LedgerState:
     state = Script().state
     facts = state._facts
-    facts.mesh = replace(facts.founded, feature_level=UNTRUSTED_APPS_LEVEL)
+    facts.mesh = replace(facts.founded, feature_level=FEATURE_LEVEL)
     for number in (1, 2, 3):
-        one = replace(member(number, trusted=number == 1), feature_level=UNTRUSTED_APPS_LEVEL)
+        one = replace(member(number, trusted=number == 1), feature_level=FEATURE_LEVEL)
         facts.members[one.node_id] = one
     state.hosted_part._nodes[HOSTED] = HostedNode("manual", "", "https://box.example", sleeps=False, diskless=True)
     return state

@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import inf
 from pathlib import Path
 
-import msgpack
 import pytest
 
 from consensus.ledger.ledger_autoscale import (
@@ -33,7 +32,6 @@ def test_the_block_is_read_with_its_defaults_and_survives_encoding() -> None:
     assert full.autoscale == Autoscaling(0, 10, 20, 70, 80.5, 90)
     assert decode_manifest(encode_manifest(full)) == full and full.replicas == 1
     assert parse(WEB + "autoscale: {max: 3, cpu: 70%}").autoscale == Autoscaling(1, 3, 0, 70, 0, 300)
-    assert msgpack.unpackb(encode_manifest(parse(WEB + "public: true")))[1] == 3
 
 
 @pytest.mark.parametrize(

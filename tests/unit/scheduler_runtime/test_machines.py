@@ -100,7 +100,6 @@ def test_a_record_that_an_earlier_version_wrote_is_read() -> None:
         assert RUNTIME.decode(msgpack.packb([kind, version, [plan[:fields], *rest]]), ReplicaRecord) == old
     before_stop = msgpack.packb([kind, 3, [plan[:23], *rest]])
     assert RUNTIME.decode(before_stop, ReplicaRecord) == record
-    assert RUNTIME.encode_oldest(record) == before_stop
 
 
 def test_a_starting_replica_is_asked_soon_and_then_at_its_interval() -> None:

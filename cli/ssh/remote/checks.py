@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import http.client
-import re
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
@@ -12,9 +11,6 @@ from cli.ssh.remote.daemons import ASK_S, Daemon
 
 STOP_CHECK_S = 30.0
 WORKING_MEMBER = ("serving", "streaming", "copying", "installing")
-
-OLD_OBSTACLES = re.compile(r"PostgreSQL (is unavailable|has a single|cannot fail|are waiting)|is fetching|no quorum")
-"""The warnings of 0.2.0 that mean that another node must recover first. That version has no codes for them."""
 
 
 def problems(daemon: Daemon, status: Mapping[str, Any]) -> dict[str, str]:
@@ -64,25 +60,7 @@ def _why_no_ingress(address: str) -> str:
 
 def stop_check(daemon: Daemon) -> dict[str, list[str]]:
     """Return the obstacles to stopping a node now, and what a restart of its daemon costs. Its apps keep running."""
-    status = daemon.get("/v1/status")
-    if "can_stop" not in status.get("tolerance", {}):  # a newer node lacks it only if untrusted or without a leader
-        return {"obstacles": old_obstacles(status), "costs": []}
     check = daemon.get("/v1/daemon/can-stop", STOP_CHECK_S)
     obstacles = [each["message"] for each in (*check["dangers"], *check["waiting_for"])]
     costs = [each["message"] for each in check["costs"] if each["kind"] not in ("volume", "replica")]
     return {"obstacles": obstacles, "costs": costs}
-
-
-def old_obstacles(status: Mapping[str, Any]) -> list[str]:
-    """Judge a node that has no `health --can-stop` by its status."""
-    if not status["node"]["trusted"]:
-        return []
-    quorum, found = status["quorum"], []
-    if not quorum["has_quorum"]:
-        return ["the mesh has no quorum"]
-    states = {each["name"]: each["state"] for each in status["sees"] if not each["asleep"]}
-    absent = [name for name in quorum["voters"] if states.get(name, "alive") not in ("alive", "draining")]
-    if absent and status["node"]["name"] in status.get("tolerance", {"needs": quorum["voters"]})["needs"]:
-        found.append(f"the mesh would lose its quorum, because {absent[0]} is {states[absent[0]]}")
-    found += [f"{name} is {state}" for name, state in states.items() if state in ("suspect", "away")]
-    return found + [warning for warning in status["warnings"] if OLD_OBSTACLES.search(warning)]

@@ -64,7 +64,7 @@ export class Apps {
   }
 
   async settings(name: string): Promise<api.Setting[]> {
-    return (await this.get(name)).settings ?? [];
+    return (await this.get(name)).settings;
   }
 
   /** Change settings, such as `{ "env.MODE": "fast" }`, in one release, and wait until it is healthy. */

@@ -81,9 +81,8 @@ export class Database {
     const { database, role, readOnly = false, signal, timeoutMs = WORK_TIMEOUT_MS } = this.#options;
     const parameters = values?.map(encodeParameter);
     const types = values?.map((value) => (Array.isArray(value) ? "array" : null));
-    // An older node refuses the fields `parameter_types` and `read_only`.
     const parameter_types = types?.includes("array") ? types : undefined;
-    const body = { sql, parameters, parameter_types, database, role, as_text: true, read_only: readOnly || undefined };
+    const body = { sql, parameters, parameter_types, database, role, as_text: true, read_only: readOnly };
     return { method: "POST", path: "/v1/db/query", body, isRead: readOnly, signal, timeoutMs };
   }
 }

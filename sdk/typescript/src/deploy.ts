@@ -95,7 +95,7 @@ export async function deployImage(
   const id = /^# detected in project (\w+)$/m.exec(detected)?.[1] ?? "";
   if (!options.name) await checkSameProject(node, name, [id]);
   // The node stores the differences between the two texts as settings, which replace those of `apps.set`.
-  const stored = (await node.findApp(name))?.settings?.find((each) => each.key === "image" && each.origin === "stored");
+  const stored = (await node.findApp(name))?.settings.find((each) => each.key === "image" && each.origin === "stored");
   const unedited = stored ? detected.replace(/^image: .*/m, () => `image: ${JSON.stringify(stored.value)}`) : detected;
   const manifest = port === undefined ? detected : `${detected.replace(/^port: .*\n/m, "")}port: ${port}\n`;
   const fields = manifest === unedited ? {} : { unedited_manifest: unedited };

@@ -13,7 +13,7 @@ import pytest
 
 from cli.service import unit
 from cli.ssh.remote import launchers, switch
-from cli.ssh.remote.checks import old_obstacles, stop_check
+from cli.ssh.remote.checks import stop_check
 from cli.upgrade.source import LEVELS_MODULE, normal_forms, read_source
 from daemon.cluster import level_hold
 from daemon.version import FEATURE_LEVEL
@@ -106,31 +106,8 @@ def test_a_unit_keeps_its_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert path.read_text() == text("/new 100%/bin/python", "/my libs")
 
 
-@pytest.mark.parametrize(
-    ("state", "needs", "warning", "obstacle"),
-    [
-        ("alive", [], "the last backup failed", ""),
-        ("down", ["n1"], "", "would lose its quorum"),
-        ("down", [], "", ""),
-        ("away", [], "", "n2 is away"),
-        ("alive", [], "PostgreSQL cannot fail over, because its spare is being copied", "PostgreSQL"),
-    ],
-)
-def test_a_node_of_the_last_release_is_judged_by_its_status(
-    state: str, needs: list[str], warning: str, obstacle: str
-) -> None:
-    status = {
-        "node": {"name": "n1", "trusted": True},
-        "quorum": {"has_quorum": True, "voters": ["n1", "n2", "n3"]},
-        "sees": [{"name": "n2", "state": state, "asleep": False}],
-        "tolerance": {"needs": needs},
-        "warnings": [warning],
-    }
-    assert [obstacle in each for each in old_obstacles(status)] == [True] * bool(obstacle)
-
-
 def test_the_costs_of_an_upgrade_leave_out_the_apps_which_keep_running() -> None:
     costs = [{"kind": kind, "message": kind} for kind in ("volume", "replica", "quorum")]
     daemon = Mock()
-    daemon.get.side_effect = [{"tolerance": {"can_stop": True}}, {"dangers": [], "waiting_for": [], "costs": costs}]
+    daemon.get.return_value = {"dangers": [], "waiting_for": [], "costs": costs}
     assert stop_check(daemon) == {"obstacles": [], "costs": ["quorum"]}

@@ -18,6 +18,7 @@ from tests.e2e.certificates import Authority
 TOKEN = "fct_01_secret_" + "0" * 64
 CLOSED = "http://127.0.0.1:1"
 HANG_UP = b""
+HEALTHY = {"outcome": "healthy", "output": [], "warnings": []}
 
 
 def whole(document: dict, status: int = 200) -> bytes:
@@ -136,7 +137,7 @@ def test_a_node_without_a_quorum_is_reported_and_left(node, caplog) -> None:
 
 
 def test_a_cut_stream_never_ends_normally(node) -> None:
-    with connect(node(lines(part(1), ends=False), lines({"text": "building", "outcome": None}))) as cloud:
+    with connect(node(lines(part(1), ends=False), lines(HEALTHY | {"text": "building", "outcome": None}))) as cloud:
         rows = cloud.db.stream("SELECT n")
         assert next(rows) == (1,)
         for _ in range(2):
@@ -200,7 +201,7 @@ def test_a_release_goes_to_the_node_that_has_its_bundle(node, tmp_path) -> None:
     (tmp_path / "app.yaml").write_text("name: shop\n")
     checks = whole({"name": "shop", "source": "."}), whole(problem("not-found", "missing"), 404)
     first = node(*checks, whole({"bundle": "one"}), whole(problem("no-quorum"), 503))
-    second = node(whole({"bundle": "two"}), lines({"outcome": "healthy"}))
+    second = node(whole({"bundle": "two"}), lines(HEALTHY))
     with connect(first, second) as cloud:
         cloud.apps.deploy(tmp_path)
     assert second.seen[0][2] == first.seen[2][2]
@@ -208,14 +209,14 @@ def test_a_release_goes_to_the_node_that_has_its_bundle(node, tmp_path) -> None:
 
 
 def test_the_warnings_of_a_rollout_are_logged(node, caplog) -> None:
-    with connect(node(lines({"outcome": "healthy", "warnings": ["the page returns 502"]}))) as cloud:
+    with connect(node(lines(HEALTHY | {"warnings": ["the page returns 502"]}))) as cloud:
         cloud.apps.start("shop")
     assert "the page returns 502" in caplog.text
 
 
 def test_an_image_is_deployed_with_the_manifest_that_the_node_chooses(node) -> None:
     detected = whole({"name": "web", "manifest": "name: web\nimage: web:1\nport: 80\n"})
-    only = node(detected, whole(problem("not-found", "missing"), 404), whole({}), lines({"outcome": "healthy"}))
+    only = node(detected, whole(problem("not-found", "missing"), 404), whole({}), lines(HEALTHY))
     with connect(only) as cloud:
         cloud.apps.deploy(image="web:1", port=81)
     assert json.loads(only.seen[-1][2])["manifest"] == "name: web\nimage: web:1\nport: 81\n"

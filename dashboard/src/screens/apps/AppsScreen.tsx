@@ -35,7 +35,7 @@ export function AppsScreen() {
         <Loadable state={apps}>{(data) => (data.apps.length ? <AppsTable apps={data.apps} /> : <NoApps />)}</Loadable>
       </Card>
       <SitesCard sites={apps.data?.sites ?? []} />
-      {!!(apps.data?.apps.length || apps.data?.sites?.length) && <Command text={command("apps", "list")} />}
+      {!!(apps.data?.apps.length || apps.data?.sites.length) && <Command text={command("apps", "list")} />}
     </Page>
   );
 }

@@ -12,7 +12,8 @@ it("shows a service's address, its users and its published ports", () => {
   const port = { port: 16379, app_port: 6379, node: "n1", address: "10.0.0.1:16379", state: "open", detail: "" };
   const closed = { ...port, node: "n2", address: null, state: "closed", detail: "n2 is down" };
   const published = [port, { ...port, protocol: "udp" }, closed];
-  render(<NetworkTab app={{ name: "cache", kind: "service", port: 6379, used_by: ["shop"], published } as App} />);
+  const app: object = { name: "cache", kind: "service", port: 6379, uses: [], used_by: ["shop"], published };
+  render(<NetworkTab app={app as App} />);
   expect(document.body.textContent).toContain("Addresscache:6379Used byshop");
   expect(rows().slice(1)).toEqual([
     "n110.0.0.1:16379Open",
@@ -31,7 +32,10 @@ it("shows why a worker cannot reach a service, and gives the worker no address",
   expect(document.body.textContent).not.toContain("Private address");
 });
 
-it("is left out for an app without connections, also on an older node", () => {
-  const apps = [{ kind: "web" }, { kind: "web", uses: [], used_by: [] }, { kind: "web", used_by: ["a"] }];
-  expect([...apps, { kind: "service" }].map((app) => hasNetwork(app as App))).toEqual([false, false, true, true]);
+it("is left out for an app without connections", () => {
+  const apps = [
+    { kind: "web", uses: [], used_by: [] },
+    { kind: "web", uses: [], used_by: ["a"] },
+  ];
+  expect([...apps, { kind: "service" }].map((app) => hasNetwork(app as App))).toEqual([false, true, true]);
 });

@@ -25,7 +25,7 @@ export function NetworkTab({ app }: { app: App }) {
   return (
     <>
       {!!app.port && <Address app={app} port={app.port} />}
-      {!!app.uses?.length && <Uses uses={app.uses} />}
+      {!!app.uses.length && <Uses uses={app.uses} />}
       {!!app.published?.length && <Published ports={app.published} />}
     </>
   );
@@ -40,7 +40,7 @@ function AppName({ name }: { name: string }) {
 }
 
 function Address({ app, port }: { app: App; port: number }) {
-  const users = app.used_by?.map((name) => (
+  const users = app.used_by.map((name) => (
     <p key={name}>
       <AppName name={name} />
     </p>
@@ -55,7 +55,7 @@ function Address({ app, port }: { app: App; port: number }) {
         <Facts
           items={[
             ["Address", <Code key="address">{`${app.name}:${port}`}</Code>],
-            ["Used by", users?.length ? users : "No app"],
+            ["Used by", users.length ? users : "No app"],
           ]}
         />
         <Command text={command("proxy", app.name, port < 1024 && `0:${port}`)} />

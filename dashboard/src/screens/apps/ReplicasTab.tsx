@@ -122,7 +122,7 @@ function Placement({ app }: { app: string }) {
           )}
         </Loadable>
       </Card>
-      {!!why.data?.scores?.length && <Scores scores={why.data.scores} />}
+      {!!why.data?.scores.length && <Scores scores={why.data.scores} />}
     </>
   );
 }

@@ -45,7 +45,7 @@ function ScoreRow({ score }: { score: ReplicaScore }) {
         {score.latency_ms <= 20 && "≤ "}
         {formatNumber(score.latency_ms)} ms
       </TableCell>
-      <Factor value={score.distance_factor ?? 1} cause={score.node} />
+      <Factor value={score.distance_factor} cause={score.node} />
       <Factor value={score.zone_factor} cause={score.zone} />
       <Factor value={score.pressure_factor} cause={uses.join(", ")} />
     </TableRow>

@@ -74,8 +74,7 @@ function TokenList({ kind, label, empty }: { kind: Token["kind"]; label: string;
     <>
       <Loadable state={tokens}>
         {(data) => {
-          // A node that runs an older version sends no kind.
-          const shown = data.tokens.filter((token) => (token.kind === "browser") === (kind === "browser")).reverse();
+          const shown = data.tokens.filter((token) => token.kind === kind).reverse();
           if (shown.length === 0) return empty;
           return (
             <Table label={label}>

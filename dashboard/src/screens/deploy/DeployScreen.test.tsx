@@ -58,8 +58,15 @@ beforeEach(() => {
   const answer = <T,>(change: string, response: T) => Promise.resolve((changes.push(change), response));
   Object.assign(node, {
     detect: (request) => Promise.resolve(detection(request)),
-    check: (text) => Promise.resolve({ name: readManifest(text)?.value("name") ?? "", source: ".", replicas: 1 }),
-    plan: () => Promise.resolve({ steps: [], reasons: [] }),
+    check: (text) =>
+      Promise.resolve({
+        name: readManifest(text)?.value("name") ?? "",
+        source: ".",
+        replicas: 1,
+        stores_settings: true,
+        stores_commits: true,
+      }),
+    plan: () => Promise.resolve({ steps: [], reasons: [], changes: [] }),
     secrets: () => Promise.resolve(stored),
     findApp: (name) => Promise.resolve(apps.find((app) => app.name === name) as App | undefined),
     setSecret: (name, value) => answer(`mesh ${name}=${value}`, { name }),
@@ -123,7 +130,6 @@ test("form edits appear in the YAML, and the command asks to save them", async (
 });
 
 test("edits are sent with the unedited manifest, so that the node keeps them", async () => {
-  node.check = () => Promise.resolve({ name: "shop", source: ".", replicas: 1, stores_settings: true });
   const deploy = vi.spyOn(node, "deploy");
   await open({ "app.yaml": MANIFEST });
   await userEvent.type(screen.getByLabelText("Memory"), "1Gi");

@@ -59,8 +59,6 @@ export interface Checked {
   missing: string[];
   present: string[];
   own: string[];
-  /** Whether the node keeps edited values for later deploys. An older one does not. */
-  storesSettings?: boolean;
 }
 
 export interface Review {

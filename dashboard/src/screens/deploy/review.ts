@@ -41,7 +41,7 @@ export function selectFiles({ project, draft, includeEnvFiles, secrets }: Inputs
 
 /** Have the node check the settings, and find out which secrets they need. */
 export async function checkSettings(inputs: Inputs): Promise<{ draft: Draft; checked: Checked }> {
-  const { name, stores_settings: storesSettings } = await node.check(textOf(inputs.draft));
+  const { name } = await node.check(textOf(inputs.draft));
   const draft = await redetected(inputs.project, inputs.draft, {});
   const manifest = readManifest(textOf(draft));
   const { files, isArchive } = await selectFiles(inputs);
@@ -61,7 +61,7 @@ export async function checkSettings(inputs: Inputs): Promise<{ draft: Draft; che
       hint: `To keep its database, turn the built-in one off. To switch, run \`freecloud secrets rm ${DATABASE_URL} --app ${name}\`.`,
     });
   }
-  return { draft, checked: { ...checked, storesSettings } };
+  return { draft, checked };
 }
 
 export async function secretsOf(name: string, text: string): Promise<Checked> {
@@ -75,7 +75,7 @@ export async function secretsOf(name: string, text: string): Promise<Checked> {
 /** Plan the deploy and collect what the user must know before it. */
 export async function makeReview(
   inputs: Inputs,
-  { name, missing, storesSettings }: Checked,
+  { name, missing }: Checked,
 ): Promise<{ draft: Draft; review: Review }> {
   const values = valuesToStore(inputs.secrets, missing).own;
   const draft = await redetected(inputs.project, inputs.draft, values);
@@ -84,9 +84,9 @@ export async function makeReview(
   const manifest = marked(text);
   const existing = await node.findApp(name);
   // An image from `apps set` would win over the one that the user has named, unless that counts as an edit.
-  const stored = existing?.settings?.find(({ key, origin }) => key === "image" && origin === "stored")?.value;
+  const stored = existing?.settings.find(({ key, origin }) => key === "image" && origin === "stored")?.value;
   const original = draft.wish?.image && stored ? withEdits(draft.original, { image: stored }) : draft.original;
-  const unedited = storesSettings && text !== original ? marked(original) : undefined;
+  const unedited = text !== original ? marked(original) : undefined;
   const [selection, plan, preview] = await Promise.all([
     selectFiles(inputs),
     node.plan(withoutSecrets(manifest, missing), unedited),
@@ -116,11 +116,8 @@ export async function makeReview(
 /** Name the settings of the running app that a deploy would drop without the user having removed them. */
 function lossesOf(existing: App | undefined, draft: Draft, plan: Plan): string[] {
   if (!existing) return [];
-  const manifest = readManifest(textOf(draft));
-  // A stored setting may keep what the manifest lacks. An older node reports no changes.
-  const isRemoved = (key: string) =>
-    plan.changes?.some((change) => change.key === key && change.action === "removed") ??
-    isOff(manifest?.value(key) ?? "");
+  // A stored setting may keep what the manifest lacks.
+  const isRemoved = (key: string) => plan.changes.some((change) => change.key === key && change.action === "removed");
   const losses: string[] = [];
   if (!draft.path && existing.project === null) {
     losses.push(`${existing.name} was deployed from a manifest, and these settings replace all of that manifest's`);

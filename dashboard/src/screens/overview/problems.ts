@@ -42,7 +42,7 @@ export function ungroupedAlerts(alerts: Alert[], outages: Outage[]): Alert[] {
 
 /** Warn of data that no backup holds. The status does not, because a mesh without backups is healthy. */
 export function backupProblems({ data: coverage, error }: Omit<Loaded<BackupCoverage>, "reload">): Problem[] {
-  // An older node lacks the route, and the connection's banner reports a node that does not respond.
+  // The connection's banner reports a node that does not respond.
   if (!coverage && error && error.problem.status >= 500) {
     return [{ text: `cannot check for backups: ${error.message}`, isSevere: false, link: BACKUPS }];
   }

@@ -134,7 +134,7 @@ async function checkMainApp(node: Detector, found: Detection, ids: string[], opt
 /** Return the names of an app's own secrets and stored variables, which detection must not ask for. */
 async function variablesOf(node: Detector, name: string): Promise<string[]> {
   const own = (await node.secrets(name)).app_secrets.map((each) => each.name);
-  const stored = (await node.findApp(name))?.settings?.filter((each) => each.origin === "stored") ?? [];
+  const stored = (await node.findApp(name))?.settings.filter((each) => each.origin === "stored") ?? [];
   return [...own, ...stored.flatMap(({ key }) => /^env\.(.+)/.exec(key)?.[1] ?? [])];
 }
 

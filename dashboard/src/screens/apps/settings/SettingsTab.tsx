@@ -100,7 +100,7 @@ function RemoveDialog({ app, onClose }: { app: App; onClose: () => void }) {
         "Its replicas stop, and its releases, domains and own secrets are deleted. This cannot be undone." +
         (app.database === name ? " The tables of its database are kept." : "") +
         (app.volumes?.length ? " Its volumes and their snapshots are kept." : "") +
-        (app.used_by?.length ? ` It is used by ${app.used_by.join(", ")}.` : "")
+        (app.used_by.length ? ` It is used by ${app.used_by.join(", ")}.` : "")
       }
       command={command("apps", "remove", name)}
       submitLabel="Remove app"

@@ -17,7 +17,7 @@ export const NO_DRAFT: Draft = { settings: new Map(), secrets: new Map() };
 export type Current = ReadonlyMap<string, string | null>;
 
 export function currentOf(app: Pick<App, "settings">): Current {
-  return new Map(app.settings?.map(({ key, value }) => [key, value]));
+  return new Map(app.settings.map(({ key, value }) => [key, value]));
 }
 
 export function sizeOf(draft: Draft): number {

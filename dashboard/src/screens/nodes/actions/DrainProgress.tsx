@@ -43,7 +43,7 @@ export function DrainProgress({ node, onRemove }: { node: Node; onRemove: () => 
               {left.postgres && <Step title="PostgreSQL" left={1} noun="member" />}
               <Step title="Copies of chunks" left={left.empty ? 0 : left.chunks || undefined} noun="chunk" />
             </ul>
-            {left.warnings?.map((text) => (
+            {left.warnings.map((text) => (
               <Alert key={text} tone="warning" title={text} />
             ))}
             {!left.empty && <Command text={command("nodes", "drain", node.name, "--wait")} />}

@@ -99,13 +99,11 @@ def _request(
     read_only: bool,
     timeout: float,
 ) -> Request:
-    body: dict[str, Any] = {"sql": sql, "database": database, "role": role, "as_text": True}
+    body: dict[str, Any] = {"sql": sql, "database": database, "role": role, "as_text": True, "read_only": read_only}
     if parameters is not None:
         body["parameters"] = [encode(value) for value in parameters]
         if any(types := [type_of(value) for value in parameters]):
             body["parameter_types"] = types
-    if read_only:  # an older node refuses the field
-        body["read_only"] = True
     return Request("POST", "/v1/db/query", body=body, repeatable=read_only, timeout=timeout)
 
 

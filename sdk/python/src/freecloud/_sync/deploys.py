@@ -46,7 +46,7 @@ def roll_out(
     output: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
 
     def on_line(line: DeployLine) -> None:
-        output.extend(line.get("output", ()))
+        output.extend(line["output"])
         if on_progress is not None:
             on_progress(line)
 
@@ -54,7 +54,7 @@ def roll_out(
     request = Request("POST", path, body=body, headers=headers, timeout=OPERATION_S, only=only)
     last: DeployLine = run_operation(session, request, on_line, lambda line: line["outcome"])
     if last["outcome"] in ("healthy", "stopped"):
-        for warning in last.get("warnings", ()):
+        for warning in last["warnings"]:
             _output.warn(warning)
         return last
     if last["outcome"] == "unknown":

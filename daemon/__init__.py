@@ -1,5 +1,4 @@
 """The node's process: its settings, membership, features and HTTP API.
 
-`daemon.startup.supervisor.run_node` runs a node, and `daemon.client.Client` calls its API. The folders form layers,
-which docs/design/architecture.md describes.
+`daemon.startup.supervisor.run_node` runs a node. The folders form layers, which docs/design/architecture.md describes.
 """

@@ -1,5 +1,6 @@
-"""The API client. It connects to the local daemon's unix socket, or to a remote node over TLS.
+"""The API client of the CLI and of the daemon's child processes.
 
+It connects to the local daemon's unix socket, or to a remote node over TLS.
 It uses plain `http.client` and imports nothing of the daemon, so that a command starts quickly.
 A remote node is authenticated by the pin that its API token carries, never by a name or an authority.
 """
@@ -10,6 +11,7 @@ import hashlib
 import hmac
 import http.client
 import json
+import os
 import re
 import socket
 import ssl
@@ -19,7 +21,6 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import quote, urlsplit
 
-from daemon import client_environment as environment
 from daemon.sending import body_of
 from mesh.errors import (
     FailedError,
@@ -169,7 +170,7 @@ class Client:
         """Send a request and return its JSON response. Raises the daemon's error, or why it could not be reached.
 
         A streamed response is read to its end. SQL returns the whole result of its last statement. Any other stream
-        returns its last document, with all of its documents in the field `lines`, or None if it is empty.
+        returns its last document, or None if it is empty.
         """
         payload = None if body is None else json.dumps(body).encode()
         headers = {**(headers or {}), **({} if payload is None else {"Content-Type": "application/json"})}
@@ -323,7 +324,7 @@ class Client:
             headers["User-Agent"] = "freecloud"
         if self._token is not None and self._node is not None:
             headers["Authorization"] = f"Bearer {self._token}"
-        if traceparent := environment.traceparent():
+        if re.fullmatch("[0-9a-f-]{55}", traceparent := os.environ.get("TRACEPARENT", "").strip()):
             headers["traceparent"] = traceparent
         try:
             connection.connect()
@@ -397,16 +398,6 @@ class Client:
         if content and response.headers.get_content_type() == "application/x-ndjson":
             return _combined([_parsed_line(line) for line in content.splitlines()])
         return _parsed(content) if content else None
-
-
-def connect(node: str | None = None, token: str | None = None, *, home: str | Path | None = None) -> Client:
-    """Return a client of a remote node, or of the daemon in a local state directory. No request is sent yet.
-
-    The defaults come from the same environment variables as the CLI's. An explicit `home` overrides FREECLOUD_NODE.
-    """
-    if node := environment.node(node, home):
-        return Client(Path(), node=node, token=environment.token(token))
-    return Client(environment.home(home) / "run" / "daemon.sock")
 
 
 def _unreachable_elsewhere(node: str, error: Exception) -> FreecloudError:
@@ -549,7 +540,7 @@ def _parsed_line(line: bytes) -> dict[str, Any]:
 def _combined(documents: list[dict[str, Any]]) -> dict[str, Any]:
     """Turn the documents of a stream into one, as `Client.call` describes."""
     if not all(each.keys() >= {"columns", "rows", "tag", "notices"} for each in documents):
-        return documents[-1] | {"lines": documents}
+        return documents[-1]
     first = len(documents) - 1
     while first and documents[first - 1]["tag"] is None:  # a tag ends a statement's result
         first -= 1

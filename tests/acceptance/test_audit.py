@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from daemon.audit.segments import Segments
-from daemon.client import Client, connect
+from daemon.client import Client
 from daemon.client_websocket import open_websocket
 from mesh.errors import FreecloudError
 from mesh.security.identity import load_identity
@@ -31,7 +31,7 @@ def found(node: Daemon, **query: object) -> list[dict[str, Any]]:
 
 def token_client(owner: Daemon, node: Daemon, name: str, scope: str) -> tuple[Client, str]:
     token = owner.client.post("/v1/tokens", {"name": name, "scopes": [scope], "life_ms": 3_600_000})["token"]
-    return connect(f"http://{node.addresses['http']}", token), token
+    return Client(node.home, node=f"http://{node.addresses['http']}", token=token), token
 
 
 def query(client: Client, sql: str) -> None:
@@ -120,7 +120,7 @@ def test_sql_terminals_strangers_the_export_and_a_restore(tmp_path: Path) -> Non
             ("guest", "guest", "ok"),
         ]
 
-        stranger = connect(f"http://{node.addresses['http']}", f"fct_00000000_x_{'0' * 64}")
+        stranger = Client(node.home, node=f"http://{node.addresses['http']}", token=f"fct_00000000_x_{'0' * 64}")
         for _ in range(100):
             with pytest.raises(FreecloudError):
                 stranger.delete(f"/v1/apps/{SECRET}")

@@ -34,7 +34,6 @@ LIBRARIES = (
 CLIENT = (
     "daemon/__init__.py",
     "daemon/client.py",
-    "daemon/client_environment.py",
     "daemon/sending.py",
     "daemon/version.py",
     "mesh/__init__.py",

@@ -31,8 +31,8 @@ class Handler(BaseHTTPRequestHandler):
                 statement = f"SELECT %s AS private_column /*traceparent='{carrier['traceparent']}'*/"
                 ((word,),) = database.execute(statement, ["private_value"])
             client = Client(Path(), node=api["url"], token=api["token"])
-            client.call("PUT", "/v1/buckets/private-bucket/private-key", body={"word": word})
-            stored = client.get("/v1/buckets/private-bucket/private-key")
+            client.call("PUT", "/v1/buckets/private-bucket/private-key", body={"word": word}, headers=carrier)
+            stored = client.call("GET", "/v1/buckets/private-bucket/private-key", headers=carrier)
         self._send(stored["word"])
 
     def _send(self, text: str) -> None:

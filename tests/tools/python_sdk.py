@@ -43,7 +43,6 @@ SHARED = {
         "daemon.apps.detection.project",
         "daemon.apps.detection.stored_settings",
         "daemon.client",
-        "daemon.client_environment",
         "daemon.sending",
         "mesh.text_files",
     )

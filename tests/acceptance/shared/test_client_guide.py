@@ -1,9 +1,8 @@
-"""The examples of docs/guides/sdks.md, run as written against a real node."""
+"""The generated client of docs/guides/sdks.md, run as written against a real node."""
 
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -22,25 +21,6 @@ def remote(node):
 def run(*command, cwd, **variables):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("FREECLOUD_")}
     return subprocess.run(command, cwd=cwd, env=environment | variables, capture_output=True, text=True, timeout=120)
-
-
-def test_the_tour_runs_locally_and_again_with_a_token_file(node, remote, tmp_path):
-    tour = (sys.executable, ROOT / "examples/client/tour.py")
-    first = run(*tour, cwd=tmp_path, FREECLOUD_HOME=str(node.home))
-    assert first.stdout.splitlines()[-2:] == ['row: [1, "it\'s stored"]', "file: hello"], first.stderr
-    assert node.get("tour")[::2] == (200, b"<h1>Hello</h1>")
-
-    (tmp_path / "token").write_text(remote["FREECLOUD_TOKEN"] + "\r\n", encoding="utf-8-sig")
-    second = run(*tour, cwd=tmp_path, FREECLOUD_NODE=remote["FREECLOUD_NODE"], FREECLOUD_TOKEN_FILE="token")
-    assert second.stdout.splitlines()[-2:] == ['row: [2, "it\'s stored"]', "file: hello"], second.stderr
-
-    absent = run(*tour, cwd=tmp_path, FREECLOUD_HOME=str(tmp_path))
-    assert (absent.returncode, absent.stderr.partition(":")[0]) == (1, "daemon.absent")
-
-
-def test_the_python_example_prints_a_row_and_an_error_code(remote, tmp_path):
-    done = run(sys.executable, "-c", other_example("python"), cwd=tmp_path, **remote)
-    assert done.stdout.splitlines() == ["True", "[[42]]", "not-found"], done.stderr
 
 
 @pytest.mark.nightly

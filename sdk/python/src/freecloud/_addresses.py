@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
-from freecloud._shared import client_environment as environment
+from freecloud import _environment as environment
 from freecloud._shared.client import DEFAULT_PORT, LOOPBACK
 from freecloud._trust import Token
 from freecloud.errors import TokenError, UsageError

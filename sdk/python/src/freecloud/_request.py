@@ -10,8 +10,8 @@ from typing import Any
 import httpx
 
 from freecloud._addresses import Address, escape
+from freecloud._environment import traceparent
 from freecloud._shared.client import UNPERFORMED
-from freecloud._shared.client_environment import traceparent
 from freecloud.errors import (
     FreecloudError,
     LimitError,

@@ -1,6 +1,7 @@
 # Generated from daemon/client.py by `make docs`. Do not edit.
-"""The API client. It connects to the local daemon's unix socket, or to a remote node over TLS.
+"""The API client of the CLI and of the daemon's child processes.
 
+It connects to the local daemon's unix socket, or to a remote node over TLS.
 It uses plain `http.client` and imports nothing of the daemon, so that a command starts quickly.
 A remote node is authenticated by the pin that its API token carries, never by a name or an authority.
 """

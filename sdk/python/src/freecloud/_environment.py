@@ -7,7 +7,8 @@ import re
 import sys
 from pathlib import Path
 
-from mesh.errors import UsageError
+from freecloud._shared.text_files import decode_text
+from freecloud.errors import UsageError
 
 TOKEN_FILE_BYTES_MAX = 64 * 1024
 
@@ -20,8 +21,6 @@ def node(given: str | None, given_home: str | Path | None) -> str | None:
 
 
 def token(given: str | None) -> str | None:
-    from mesh.text_files import decode_text
-
     text = os.environ.get("FREECLOUD_TOKEN", "") if given is None else given
     if given is None and not text and (path := os.environ.get("FREECLOUD_TOKEN_FILE")):
         try:

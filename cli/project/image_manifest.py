@@ -41,13 +41,13 @@ def image_manifest(options: argparse.Namespace, client: Client, tags: Sequence[s
 
 def _check_same_image(app: App | None, image: str) -> None:
     """Raise ConflictError if a name that was made from the image's belongs to an unrelated app."""
-    if app is None or app.get("project") == image_id(image):
+    if app is None or app["project"] == image_id(image):
         return
     name, container = app["name"], app.get("container")
-    origin = "a folder" if app.get("project") else "a manifest"
+    origin = "a folder" if app["project"] else "a manifest"
     if container and container["project"]:
         origin = f"the compose project {container['project']}"
-    elif container and container["image"] and app.get("project"):
+    elif container and container["image"] and app["project"]:
         origin = f"the image {container['image']}"
     hint = f"choose another name with `--name OTHER`, or replace that app with `--name {name}`"
     raise ConflictError(f"an app named {name} already exists", why=f"it was deployed from {origin}", hint=hint)

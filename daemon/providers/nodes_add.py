@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import asdict, replace
 
 from daemon.client import Client
-from daemon.documents.hosted import NodeAdded, NodeService, NodeServices, ServiceReserved
+from daemon.documents.hosted import NodeAdded, NodeService, ServiceReserved
 from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.providers.build_context import pack_context
 from daemon.providers.nodes_deploy import CONNECT_S, await_node
@@ -31,7 +31,7 @@ from daemon.providers.nodes_records import (
 from daemon.providers.nodes_request import NodeRequest, changed_flags, checked, completed, earlier_add, free_name
 from daemon.providers.session import Progress, Session
 from daemon.providers.source import Source
-from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UpgradeNeeded, UsageError, rebuild
+from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError, rebuild
 from scheduler.providers.adapter import ServiceSpec
 from scheduler.providers.catalog import PROVIDERS
 
@@ -86,7 +86,7 @@ def add_node(
 
 def existing_node(client: Client, request: NodeRequest) -> NodeAdded | None:
     """Check a request against the mesh, without a login. Return its node if that has joined the mesh already."""
-    request, known, members = checked(request), _known(client), _member_names(client)
+    request, known, members = checked(request), list_services(client, linearizable=True), _member_names(client)
     record = earlier_add(request, known)
     if record is None or record["state"] != "connected":
         completed(request, known, members)
@@ -104,15 +104,7 @@ def existing_node(client: Client, request: NodeRequest) -> NodeAdded | None:
 
 def next_name(client: Client, provider: str) -> str:
     """Return a free name for another node at a provider."""
-    return free_name(provider, _known(client), _member_names(client))
-
-
-def _known(client: Client) -> NodeServices:
-    try:
-        return list_services(client, linearizable=True)
-    except MissingError as error:
-        hint = "upgrade freecloud on that node and restart its daemon"
-        raise UpgradeNeeded("the node's version cannot add nodes at providers", hint=hint) from error
+    return free_name(provider, list_services(client, linearizable=True), _member_names(client))
 
 
 def _member_names(client: Client) -> set[str]:
@@ -123,7 +115,7 @@ def _plan(
     client: Client, session: Session, request: NodeRequest, owner: Owner
 ) -> tuple[NodeService | None, NodeRequest, ServiceSpec | None]:
     """Return the earlier record, the complete request, and the service to create unless waiting is enough."""
-    known = _known(client)
+    known = list_services(client, linearizable=True)
     record, wanted = earlier_add(request, known), completed(request, known, _member_names(client))
     name = record["service_name"] if record else known["prefix"] + wanted.name
     variables = dict.fromkeys((IDENTITY, MEMBERS), "")

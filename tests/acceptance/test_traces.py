@@ -35,9 +35,9 @@ CLIENT = (
     "daemon/__init__.py",
     "daemon/client.py",
     "daemon/sending.py",
-    "daemon/version.py",
     "mesh/__init__.py",
     "mesh/errors.py",
+    "mesh/levels.py",
 )
 
 

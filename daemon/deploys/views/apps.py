@@ -160,6 +160,8 @@ def app_document(services: AppComponents, name: str) -> App:
         "detection": _detection_rules(current.manifest_text),
         "commit": manifest.origin.commit or None,
         "dirty": manifest.origin.is_dirty,
+        "settings": [],  # the route fills these two, because what they show depends on the caller
+        "removed_settings": [],
     }
     if found := findings_of(manifest):
         document["found"] = found

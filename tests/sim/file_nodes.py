@@ -35,7 +35,6 @@ from storage.chunks.packed_segments import PackedSegments
 from storage.maintenance.repair import SWEEP_EVERY_S, RepairWorker
 from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.objects import Objects
-from storage.objects.service import Files
 from storage.objects.uploads import LATE_S, Uploads
 from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
@@ -43,7 +42,7 @@ from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 from storage.replication.untrusted_store import UntrustedStore
 from tests.e2e.dishonest_node import Liar
-from tests.unit.storage.fake_files import FakeKeys, FakeLedger, fake_indexes
+from tests.unit.storage.fake_files import ChunkedFiles, FakeKeys, FakeLedger, fake_indexes
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 
 CHUNK_BYTES = 256
@@ -292,7 +291,7 @@ class Life(_Server):
             check_copy=lambda: None,
         )
         self.uploads = Uploads(peers, server, members=lambda: members, boottime=trio.current_time)
-        self.files = Files(
+        self.files = ChunkedFiles(
             ledger, fake_indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
         )
         self.repair_worker = RepairWorker(

@@ -24,15 +24,6 @@ RECORD = Codec(Limits(total_bytes_max=RECORD_BYTES_MAX, text_bytes_max=512, byte
 
 SIGNING_DOMAIN = b"freecloud-record-1"
 
-API_URL_LEVEL = 14
-"""The feature level from which all nodes can read a record with `api_url`."""
-
-PRESSURE_LEVEL = 18
-"""The feature level from which all nodes can read a record with `pressures` and `conditions`."""
-
-EXPOSE_LEVEL = 30
-"""The feature level from which all nodes can read a record with `expose` and `is_ingress_open`."""
-
 CONDITIONS_MAX = 16
 CONDITION_BYTES_MAX = 96
 

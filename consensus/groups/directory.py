@@ -21,9 +21,6 @@ from mesh.versioned import Codec
 
 PART = "groups"
 
-GROUPS_LEVEL = 9
-"""The first feature level that supports index groups."""
-
 
 SLOT_BITS = 8
 

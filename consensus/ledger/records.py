@@ -19,7 +19,7 @@ Labels = tuple[tuple[str, str], ...]
 UNTIL_RESTARTED = 2**53 - 1
 """The `away_until_ms` of a member that was drained only to be stopped, and is expected back."""
 
-UNTIL_OUT, UNTIL_OUT_LEVEL = UNTIL_RESTARTED - 1, 30
+UNTIL_OUT = UNTIL_RESTARTED - 1
 """The same for a shutdown of its machine. The leader ends this drain once the member is out, so that it is missed."""
 
 PART_TIME_LEVEL = 26

@@ -23,9 +23,6 @@ VOTER_REPLACED_AFTER_S = 10.0
 VOTERS_KEPT = 3
 """Stopping nodes never brings a Raft group below this many voters, the fewest that tolerate the loss of one."""
 
-STOPS_LEVEL = 21
-"""The feature level from which every leader, of any Raft group, keeps the votes of stopped nodes."""
-
 
 @dataclass(frozen=True, slots=True)
 class Candidate:

@@ -28,9 +28,6 @@ REQUEST_S = 2.0
 """Timeout of a read-index RPC before the next node is tried. Confirming leadership normally takes milliseconds."""
 
 
-LEASE_LEVEL = 8
-"""The first feature level at which read leases are safe, because all voters withhold their votes during a lease."""
-
 RENEWED_S = 0.06
 """A read lease is renewed in the background when this much of it is left. Renewal takes a few milliseconds."""
 

@@ -8,7 +8,6 @@ from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec
 
-LEVEL = 30
 DISK = Codec()
 
 

@@ -74,7 +74,7 @@ from mesh.security.trust import TrustStore
 from query.store.entries import PART as SQL_PART
 from query.store.tables import open_store
 from storage.index.index_rules import PART, part_of
-from storage.index.index_tables import open_index
+from storage.index.index_tables import open_index, open_ledger_index
 
 if TYPE_CHECKING:
     from daemon.startup.app_wiring import AppServices
@@ -163,7 +163,7 @@ class Node:
             lambda: LogStore.open(RealDisk(home.log), self.identity.derive_key("log"), random_bytes=os.urandom)
         )
         self._index = await trio.to_thread.run_sync(
-            lambda: open_index(home.parts / PART, self._part_key(PART), has_others=self._has_others)
+            lambda: open_ledger_index(home.parts / PART, self._part_key(PART), has_others=self._has_others)
         )
         self._store = await trio.to_thread.run_sync(
             lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=self._has_others)

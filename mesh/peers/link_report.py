@@ -15,11 +15,7 @@ from mesh.names import NodeId, Role
 from mesh.peers.path_status import TEXT_BYTES_MAX, PeerPath
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
-from mesh.transports.address import URLS_LEVEL
 from mesh.versioned import Codec, Limits
-
-LINKS_LEVEL = 14
-"""The first feature level whose nodes answer `LIST_LINKS`."""
 
 LINKS_MAX = 1_000
 """The most links that one node reports."""
@@ -54,9 +50,6 @@ LIST_LINKS = Method(
     "links.list", ListLinks, LinkReport, CODEC, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
-
-PATHS_LEVEL = URLS_LEVEL
-"""The first feature level whose nodes answer `LIST_PATHS`."""
 
 EXPLAINED_MAX = 100
 """The most peers for which a report explains why better transports are unused. A single-peer report always does."""

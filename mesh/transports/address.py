@@ -11,9 +11,6 @@ from typing import NamedTuple
 from mesh.errors import UsageError
 from mesh.security.validation import NODE_ID, check_address, is_host
 
-URLS_LEVEL = 15
-"""The first feature level whose nodes understand URLs as addresses."""
-
 LINK_PATH = "/.freecloud/link"
 HEALTH_PATH = "/.freecloud/health"
 

@@ -48,7 +48,6 @@ _BY_CODE = {
     "limit.uploads": (403, "QuotaExceeded"),
     "limit.metadata": (400, "MetadataTooLarge"),
     "limit.room": (507, "InsufficientStorage"),
-    "feature.behind": (501, "NotImplemented"),
 }
 
 _BY_KIND = {

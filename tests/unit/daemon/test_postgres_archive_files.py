@@ -24,8 +24,7 @@ ONE, TWO, THREE = (segment_name(1, number) for number in (1, 2, 3))
 
 @pytest.fixture
 def files(tmp_path):
-    files, ledger, _ = fake_files(tmp_path, Objects(MemoryCopies()))
-    ledger.state.mesh.feature_level = 25
+    files, _, _ = fake_files(tmp_path, Objects(MemoryCopies()))
     return files
 
 

@@ -42,7 +42,6 @@ def path_of(folder, content):
 class Store:
     def __init__(self, folder):
         self.files, self.ledger, _ = fake_files(folder, Objects(MemoryCopies()))
-        self.ledger.state.mesh.feature_level = 24
         self.now_ms = 1_000_000
         self.repositories = Repositories(self.files, now_ms=lambda: self.now_ms)
 
@@ -246,13 +245,6 @@ async def test_uploads_are_read_back_and_expire_unless_kept(store, monkeypatch):
     store.now_ms += module.UPLOAD_KEPT_MS + 1000
     await repositories.delete_old_uploads({kept})
     assert set(store.stored()) == {f"uploads/{kept}", f"uploads/{young}"}
-
-
-async def test_nothing_is_stored_while_some_nodes_are_too_old(store):
-    store.ledger.state.mesh.feature_level = 23
-    with pytest.raises(RefusedError, match="too old"):
-        await store.repositories.put_upload(streamed(PACK))
-    assert store.ledger.applied == 0
 
 
 async def test_a_client_that_disconnects_does_not_end_the_job(store):

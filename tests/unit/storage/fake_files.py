@@ -45,7 +45,11 @@ class FakeLedger:
         self.part: Any = self.index  # this node's copy, which a test may replace by one that is behind
         self.slot = 1
         self.state: Any = SimpleNamespace(
-            mesh=None, directory=SimpleNamespace(groups={}), newest_key=lambda purpose: None, tokens={}, members={}
+            mesh=SimpleNamespace(epoch=1),
+            directory=SimpleNamespace(groups={}),
+            newest_key=lambda purpose: None,
+            tokens={},
+            members={},
         )
 
     async def propose(self, entry: ForPart, *, deadline: float) -> Committed:

@@ -10,7 +10,6 @@ from daemon.apps.images import BUCKET
 from daemon.apps.images.retention import Marker
 from daemon.apps.images.store import ImageStore
 from daemon.apps.images.sweeper import Sweeper
-from daemon.version import FEATURE_LEVEL
 from mesh.errors import MissingError
 from scheduler.manifest.container_spec import CONTAINER, Container, Image
 from scheduler.manifest.manifest import Manifest, encode_manifest
@@ -25,7 +24,6 @@ class Mesh:
         self.folder = folder
         self.ledger: Any
         self.files, self.ledger, _ = fake_files(folder, Objects(MemoryCopies()))
-        self.ledger.state.mesh.feature_level = FEATURE_LEVEL
         self.store = ImageStore(self.files, self.ledger)
         self.ledger.state.apps, self.ledger.state.releases, self.ledger.state.assignments = {}, {}, {}
         self.sweeper = Sweeper(self.store, self.ledger, self.now_ms)

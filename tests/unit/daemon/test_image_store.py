@@ -7,7 +7,7 @@ import os
 import pytest
 
 from daemon.apps.images import BUCKET
-from mesh.errors import FailedError, MissingError, NoQuorumError, UpgradeNeeded, UsageError
+from mesh.errors import FailedError, MissingError, NoQuorumError, UsageError
 from scheduler.images.manifest import blob_of, parse_manifest
 from storage.objects.incoming import streamed
 from tests.e2e.images import ARCHITECTURE, PORT, layer_paths, make_image
@@ -81,14 +81,6 @@ async def test_only_regular_files_are_read(mesh, tmp_path, kind):
 async def test_an_image_for_another_system_is_refused_before_anything_is_stored(mesh):
     with pytest.raises(UsageError, match="not a Linux image: it is for 'windows'"):
         await mesh.store.add_folder(mesh.layout("one", system="windows"))
-    assert mesh.files.buckets() == []
-
-
-async def test_a_mesh_with_older_nodes_stores_no_image(mesh):
-    mesh.ledger.state.mesh.feature_level -= 1
-    mesh.ledger.state.active_members = dict
-    with pytest.raises(UpgradeNeeded):
-        await mesh.store.add_folder(mesh.layout("one"))
     assert mesh.files.buckets() == []
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import trio
 
+from mesh.levels import MINIMUM_LEVEL
 from mesh.link.close_reason import Reason
 from mesh.link.hello import Hello
 from mesh.names import MeshId, NodeId
@@ -38,7 +39,7 @@ class Node:
     close_reasons: list[tuple[NodeId, Reason]] = field(default_factory=list)
     dial: Dialler = dial_tcp
     dial_private: bool = True
-    feature_level: int = 1
+    feature_level: int = MINIMUM_LEVEL
 
     def __post_init__(self) -> None:
         self.boot_nonce = secrets.token_bytes(8)

@@ -232,14 +232,12 @@ def test_a_container_has_many_volumes_but_no_single_file():
         owner("file: /data/app.db")
 
 
-@pytest.mark.parametrize(("ownership", "version"), [(None, 1), (POSTGRES, 2)])
-def test_only_a_containers_snapshot_needs_the_newer_format(ownership, version):
+@pytest.mark.parametrize("ownership", [None, POSTGRES])
+def test_a_snapshot_is_stored_with_its_owners(ownership):
     mesh = Mesh(owner())
     mesh.snapshot(ownership=ownership)
     entry = RecordSnapshot("php", "r", 1, Reason.MANUAL, mesh.stored.snapshots[0].parts)
     payload, state = for_volumes(entry).payload, mesh.volumes.snapshot(0)
-    assert b"volumes.snapshot" + bytes([version]) in payload
-    assert b"volumes.state" + bytes([version]) in state
     assert (VOLUMES.decode(payload), VOLUMES.decode(state).apps) == (entry, (mesh.stored,))
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 import trio
 
 from mesh.errors import ProtocolError
+from mesh.levels import GATE
 from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from mesh.loop.clock import run
 from mesh.loop.sleep import Sleep
@@ -31,7 +32,18 @@ from query.channel.endpoint import NodeChannel
 from query.channel.holder_routes import HolderRoutes
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
-from query.channel.messages import AboutLocks, Answer, Awake, Begin, Failure, InstanceUrl, Message, Ping, SetTracing
+from query.channel.messages import (
+    AboutLocks,
+    Answer,
+    Awake,
+    Begin,
+    Failure,
+    InstanceUrl,
+    MeshLevel,
+    Message,
+    Ping,
+    SetTracing,
+)
 from query.channel.node_access import NodeAccess, access_by
 from query.channel.refusals import RefusalReporter
 from query.channel.statement_counts import StatementCounts
@@ -154,6 +166,8 @@ async def _hear(
             ends.take(message)
         elif isinstance(message, InstanceUrl):
             access.instance_urls.put(message.secret, message.url)
+        elif isinstance(message, MeshLevel):
+            GATE.follow(lambda: message.level)
         elif isinstance(message, SetTracing):
             switch_tracing(message.is_on)
         elif isinstance(message, Ping):

@@ -31,6 +31,7 @@ from daemon.local.headroom import spared_bytes, sql_memory_bytes
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
 from daemon.sql.shards.calls import ShardCalls
+from daemon.version import FEATURE_LEVEL
 from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, ProtocolError
@@ -43,6 +44,7 @@ from query.channel.messages import (
     Awake,
     Begin,
     Closed,
+    MeshLevel,
     Message,
     Passed,
     Ping,
@@ -310,6 +312,7 @@ class Database:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(line.run)
             nursery.start_soon(watch)
+            nursery.start_soon(self._send_level, line)
             nursery.start_soon(self._secrets.keep_salt)
             if self._secrets.send_urls is not None:
                 nursery.start_soon(self._secrets.send_urls, line.say)
@@ -321,6 +324,18 @@ class Database:
                 why = str(error)
             nursery.cancel_scope.cancel()
         return why
+
+    async def _send_level(self, line: NodeChannel) -> None:
+        """Send the mesh's feature level to the process whenever it changes, until it is this version's own."""
+        sent = 0
+        async with self._ledger.watch() as changes:
+            while True:
+                if (mesh := self._ledger.state.mesh) is not None and mesh.feature_level != sent:
+                    sent = mesh.feature_level
+                    line.say(MeshLevel(sent))
+                if sent == FEATURE_LEVEL:
+                    return
+                await changes.receive()
 
     def _path(self) -> str:
         with self._store.reading() as tables:

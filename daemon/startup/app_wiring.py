@@ -170,8 +170,7 @@ class AppServices:
         self._make_features()
         services = self._make_services(mesh)
         self._api = Api(services, OPERATIONS, services.audit)
-        self._guarded_api = gate.guard(self._api)
-        self._ingress.set_hooks(asgi_handler(self._guarded_api))
+        self._ingress.set_hooks(asgi_handler(gate.guard(self._api)))
         self.shutdown = Shutdown(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
@@ -272,14 +271,14 @@ class AppServices:
         http = [trio_listener(listeners.http)]
         limits, room = for_api(self._mesh.config.limits), self._headroom
         by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_memory_low=room.is_tight)
-        server = await nursery.start(by_tcp, self._guarded_api, http)
+        api = self._gate.guard(self._api)
+        server = await nursery.start(by_tcp, api, http)
         self._mesh.refusals.ask_http(server.statistics)
         self._mesh.refusals.ask_http(self._ingress.http_statistics)
         self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
-        by_socket = partial(serve_asgi, limits=FOR_OWNER)
-        unix = await nursery.start(by_socket, self._guarded_api, [trio_listener(listeners.unix)])
+        unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), api, [trio_listener(listeners.unix)])
         self.shutdown.servers += [server, unix]
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         self._mesh.refusals.ask_limits(self._database.limits_hit)

@@ -143,6 +143,14 @@ class InstanceUrl:
     url: str = field(repr=False)  # "": it was detached
 
 
+@CHANNEL.message("mesh-level")
+@dataclass(frozen=True, slots=True)
+class MeshLevel:
+    """The mesh's feature level, for the SQL process's gate (`mesh.levels`). It is sent again when it rises."""
+
+    level: int
+
+
 @CHANNEL.message("set-tracing")
 @dataclass(frozen=True, slots=True)
 class SetTracing:
@@ -234,9 +242,8 @@ AboutLocks = KeeperAt | ReplicaRole | Passed | Closed
 Call = Propose | ReadBarrier | Age
 AboutTraces = SetTracing | SpanBatch
 AboutHolders = AskHolder | HolderAnswer
-Message = (
-    Begin | Call | Answer | Failure | Ping | Awake | Refused | AboutLocks | AboutHolders | AboutTraces | InstanceUrl
-)
+Settings = Begin | InstanceUrl | MeshLevel
+Message = Settings | Call | Answer | Failure | Ping | Awake | Refused | AboutLocks | AboutHolders | AboutTraces
 
 
 def encode(message: object, codec: Codec = CHANNEL) -> bytes:

@@ -222,7 +222,7 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
             done = made.on("n1", words)
             assert done.status == 0, done.err
         wait_for_copies(made.mesh, 3)
-        assert made.on("n1", "apps exec notes -- sh -c 'printf kept > data/note'").status == 0
+        assert nodes[0].run("apps", "exec", "notes", "--", "sh", "-c", "printf kept > data/note").status == 0
 
         def replicas() -> set[tuple[str, str, int]]:
             placed = nodes[0].client.get("/v1/apps/whereami")["placed"]
@@ -271,7 +271,7 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
         with connect(nodes[1]) as session:
             assert session.execute("SELECT text FROM kept").fetchall() == [("by the new version",)]
         assert "Apache" in made.on("n4", "storage cat LICENSE").out
-        assert made.on("n4", "apps exec notes -- cat data/note").out == "kept"
+        assert nodes[3].run("apps", "exec", "notes", "--", "cat", "data/note").out == "kept"
         verify = f"pipx/bin/python -m cli.main backup verify {archive} --passphrase-file {passphrase}"
         done = made.boxes["n3"][0].run("root", verify)  # the old version reads what a held node has saved
         assert done.status == 0, done.err
@@ -282,10 +282,10 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
 def test_an_older_mesh_stops_as_a_whole_once_all_nodes_are_reached_and_a_backup_is_confirmed(wheel, commit) -> None:
     with site(released_build(wheel.parent, commit), ("root", USER)) as made:
         first = made.mesh.nodes[0]
-        for words in (f"deploy --manifest {WHEREAMI}", f"storage upload {ROOT / 'LICENSE'}"):
+        rows = "CREATE TABLE notes AS SELECT 'old n2' AS text"
+        for words in (f"deploy --manifest {WHEREAMI}", f"storage upload {ROOT / 'LICENSE'}", f'db query "{rows}"'):
             done = made.on("n1", words)
             assert done.status == 0, done.err
-        all_serve(made, "old")
         made.command = str(install(wheel, wheel.parent / "pipx-run"))  # those versions have no `upgrade`
         pids = [node.pid for node in made.mesh.nodes]
 

@@ -197,7 +197,7 @@ def _print_plan(
     what = f"the build's files in {app.root}" if files is None else output.count(len(files), "file")
     where = (record["url"] or record["name"]) if record else provider.title
     steps.append({"sign": "~" if record else "+", "text": f"publish {what} at {where}"})
-    plan: Plan = {"steps": steps, "reasons": [NETLIFY_CREDITS] if provider.name == "netlify" else []}
+    plan: Plan = {"steps": steps, "reasons": [NETLIFY_CREDITS] if provider.name == "netlify" else [], "changes": []}
     if options.json:
         output.result(plan)
         return 0

@@ -25,7 +25,8 @@ class YamlMistake(Exception):
         self.line, self.column = position
 
 
-def position_of(mark: yaml.Mark | None) -> tuple[int, int]:
+def position_of(mark: Any) -> tuple[int, int]:
+    """Return the line and column of a mark. PyYAML and libyaml each have a class for marks."""
     return (1, 1) if mark is None else (mark.line + 1, mark.column + 1)
 
 

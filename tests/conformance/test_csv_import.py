@@ -83,6 +83,7 @@ def test_what_is_ambiguous_or_broken_is_named_and_changes_nothing(database, load
         ("a,b\nx,y\nx,y\nx,y,z\n", "line 4"),
         ('a,b\nx,"y\nx,y\n', "line 2"),
         (b"PK\x03\x04", "workbook"),
+        ("가격,b\n1,x\n".encode("utf-16-le"), "--encoding utf-16-le"),
         (GERMAN.encode("cp1252"), "--encoding windows-1252"),
         (b"a,b\n" + b"x,y\n" * 50_000 + b"x,caf\xe9\n", "--encoding windows-1252"),
         ("\n\n", "is empty"),

@@ -18,6 +18,7 @@ OPTIONS = {b"0": (0, ""), b"2": (2, ""), b"n": (None, "numeric"), b"d": (None, "
 """The line of the header, and the type of the existing table's columns."""
 
 EXAMPLES = (
+    b" " + "가격,b\n1,x\n".encode("utf-16-le"),
     b' Title\n\nid,id,Price (%),at,ok\n1,="007","1,200.5",2024-01-31T10:00Z,true\nNA,2,(3.5),1 Feb 24 1:05 PM\n',
     b" sep=;\na; b; c\n1,5-; 01.02.2024; 1.200\n-2; 03.04.2024; 1.300;\n",
     b" a,b,c\n1.200,1.2.10,1\n1.300,31/31/2024,2024-01-01 25:00\n",

@@ -295,6 +295,10 @@ def manifests(raw: bytes) -> None:
         return
 
 
+REFUSED_YAML = (
+    *(b"a: 1\n---\nb: 2", b"%YAML 1.1\n---\na: 1", b"a: &b 1", b"a: *b", b"a: !b 1", b"a: [" + b"a," * 2100 + b"]"),
+    *(b"a: \a", b"[" * 9, b"a:\n\tb: 1", b"```\na: 1", b"a: 'b", b"a:\xc2\xa0b\nc: d", b"a:\xc2\xa0b\n\n\nc: d"),
+)
 URL_VARIABLES = (
     b"name: a\ncommand: a\nurl_variable: URL\n",
     b"name: a\ncommand: a\nurl_variable: true\n",
@@ -593,7 +597,7 @@ TARGETS = (
     Target(
         "manifests",
         manifests,
-        (MANIFEST, *SMALL, *APP_KINDS, *AUTOSCALE, *URL_VARIABLES),
+        (MANIFEST, *SMALL, *APP_KINDS, *AUTOSCALE, *URL_VARIABLES, *REFUSED_YAML),
         (*YAML, *(line.split(b":")[0] + b": " for line in MANIFEST.splitlines())),
         {
             "scheduler/manifest/manifest_reader.py": "",
@@ -601,6 +605,7 @@ TARGETS = (
             "scheduler/manifest/autoscale.py": "",
             "scheduler/manifest/manifest_fields.py": "",
             "scheduler/manifest/yaml_nodes.py": "",
+            "scheduler/manifest/yaml_reader.py": "read_values",
         },
         0.02,
     ),
@@ -753,7 +758,7 @@ TARGETS = (
         env_files.parse,
         env_files.EXAMPLES,
         env_files.WORDS,
-        {"cli/project/env_file.py": ""},
+        {"cli/project/env_file.py": "", "daemon/base/dotenv.py": ""},
         0.1,
         swollen_bytes=8192,
     ),

@@ -20,6 +20,9 @@ CELL_CHARS_MAX = 16 * 1024 * 1024
 NOT_TEXT = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")
 """The first bytes of .xlsx and .ods, of .xls, and of gzip."""
 
+SWAPPED_LINE_FEED = "\u0a00"
+"""No character has this code. It appears when UTF-16 without a byte order mark is read in the wrong order."""
+
 OTHER_ENCODING = "save it as UTF-8, or name its encoding, as in --encoding windows-1252"
 
 DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?[\r\n]+')
@@ -96,6 +99,9 @@ class Sheet:
                     if "\0" in line or len(line) == 2 * CELL_CHARS_MAX:
                         why = f"line {number} has a NUL character or is too long"
                         raise UsageError(f"{self.name} is not a CSV file", why=why, hint=OTHER_ENCODING)
+                    if number == 1 and SWAPPED_LINE_FEED in line:
+                        what = f"cannot tell the byte order of {self.name}"
+                        raise UsageError(what, hint="pass --encoding utf-16-le or --encoding utf-16-be")
                     yield (line.lstrip("\ufeff") if number == 1 else line).removesuffix("\x1a")
             except UnicodeError as error:
                 what = f"{self.name} is not valid {self._encoding.removesuffix('-sig').upper()}"

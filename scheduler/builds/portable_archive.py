@@ -124,7 +124,11 @@ def unpack(name: str, root: str, archive: str) -> None:
         stream = io.BufferedReader(raw, BLOCK_BYTES)
         if stream.read(len(header(name))) != header(name):
             raise ArchiveError("it belongs to another build")
-        _Unpacker(stream, os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW), budget).run()
+        descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            _Unpacker(stream, descriptor, budget).run()
+        finally:
+            os.close(descriptor)
         if stream.read(1):  # this also verifies the checksum
             raise ArchiveError("it has data after its end")
 

@@ -29,6 +29,7 @@ from storage.replication.rendezvous import Holder
 from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 from tests.unit.mesh.nodes import Node, make_nodes, running
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.fake_files import lone_uploads
 
 
@@ -105,7 +106,7 @@ async def keepers(folder: Path, count: int, *, holding: int | None = None) -> As
 
 def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     chunks.mkdir()
-    chunk_store = LazyChunkStore(chunks)
+    chunk_store = chunk_store_at(chunks)
 
     async def never(until: float) -> None:
         await trio.sleep_forever()

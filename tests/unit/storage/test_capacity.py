@@ -15,8 +15,8 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_facts import Context
 from mesh.errors import NoQuorumError
 from mesh.names import NodeId
-from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.capacity import CHECK_EVERY_S, MIB, STEADY_S, CapacityReporter
+from tests.unit.storage.chunk_stores import chunk_store_at
 
 ME = NodeId("me")
 
@@ -35,7 +35,7 @@ class Disk:
         self.offering = CapacityReporter(
             ME,
             ledger,
-            LazyChunkStore(folder),
+            chunk_store_at(folder),
             free_bytes=lambda: self.free_bytes,
             wait=lambda until: trio.sleep_until(until),
         )

@@ -28,6 +28,7 @@ from storage.replication.chunk_calls import ChunksHeld
 from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
 from storage.replication.throttle import Throttle
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.fake_files import lone_uploads
 from tests.unit.storage.keepers import keepers
 
@@ -72,7 +73,7 @@ def upkeep_of(store: LazyChunkStore, files: Needed, others: Any = None, **more: 
 
 @pytest.mark.autojump
 async def test_what_no_file_needs_for_long_goes(tmp_path: Path) -> None:
-    store, files = LazyChunkStore(tmp_path), Needed()
+    store, files = chunk_store_at(tmp_path), Needed()
     repair_worker = upkeep_of(store, files)
     store.put(NAME, SEALED)
     assert await repair_worker.sweep() == 0
@@ -88,7 +89,7 @@ async def test_what_no_file_needs_for_long_goes(tmp_path: Path) -> None:
 
 @pytest.mark.autojump
 async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_chunks(tmp_path: Path) -> None:
-    store, files = LazyChunkStore(tmp_path), Needed()
+    store, files = chunk_store_at(tmp_path), Needed()
     repair_worker = upkeep_of(store, files)
     store.put(NAME, SEALED)
     assert await repair_worker.sweep() == 0
@@ -104,7 +105,7 @@ async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_ch
 @pytest.mark.autojump
 async def test_a_file_that_cannot_be_read_is_told_and_keeps_no_other_one_from_having_copies(tmp_path: Path) -> None:
     """What a sweep met on its way to an object is needless for it, and was so for ever if no later one came through."""
-    store, files, notes = LazyChunkStore(tmp_path), Needed(), list[str]()
+    store, files, notes = chunk_store_at(tmp_path), Needed(), list[str]()
     repair_worker = upkeep_of(store, files, note=lambda kind, text: notes.append(kind))
     store.put(NAME, SEALED)
     await repair_worker.sweep()
@@ -136,7 +137,7 @@ class Others:
 async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_next_look(
     tmp_path: Path,
 ) -> None:
-    store, files, others = LazyChunkStore(tmp_path), Needed(), Others()
+    store, files, others = chunk_store_at(tmp_path), Needed(), Others()
     holders = tuple([Holder(NodeId(name * 52), "") for name in "ab"])
     repair_worker = upkeep_of(store, files, others, placement=lambda: ChunkPlacement(None, holders))
     store.put(NAME, SEALED)
@@ -150,7 +151,7 @@ async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_ne
 
 @pytest.mark.autojump
 async def test_a_full_disk_does_not_end_the_node(tmp_path: Path) -> None:
-    store, looks, looked = LazyChunkStore(tmp_path), 0, trio.Event()
+    store, looks, looked = chunk_store_at(tmp_path), 0, trio.Event()
 
     def names() -> Iterator[bytes]:
         nonlocal looks
@@ -184,7 +185,7 @@ async def test_once_all_moves_have_ended_all_is_looked_through(tmp_path: Path) -
 
     looked = trio.Event()
     repair_worker = upkeep_of(
-        LazyChunkStore(tmp_path), Needed(), placement=lambda: ChunkPlacement(tables[0], ()), wait=next_table
+        chunk_store_at(tmp_path), Needed(), placement=lambda: ChunkPlacement(tables[0], ()), wait=next_table
     )
 
     async def repair() -> int:
@@ -205,7 +206,7 @@ async def test_a_node_without_pieces_does_not_open_the_index(tmp_path: Path) -> 
     """In a mesh without files it would cost each node a megabyte, and five descriptors."""
     files = Needed()
     files.needed_chunks = None  # type: ignore[assignment,method-assign]  # whoever calls it fails
-    assert await upkeep_of(LazyChunkStore(tmp_path), files).sweep() == 0
+    assert await upkeep_of(chunk_store_at(tmp_path), files).sweep() == 0
 
 
 async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -233,7 +234,7 @@ async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pyte
 async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path: Path) -> None:
     change_signal, present = ChangeSignal(), {(NodeId("other"), b"first start")}
     repair_worker = upkeep_of(
-        LazyChunkStore(tmp_path), Needed(), wait=change_signal.reader(), present=lambda: frozenset(present)
+        chunk_store_at(tmp_path), Needed(), wait=change_signal.reader(), present=lambda: frozenset(present)
     )
     repair_worker.repair = repair = AsyncMock()  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:

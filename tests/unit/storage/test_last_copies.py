@@ -16,10 +16,10 @@ from mesh.errors import DamagedError, DiskError, UnavailableError
 from storage.chunks import last_copies, plain_chunks
 from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
-from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication import latency
 from storage.replication import replicator as copies_module
 from storage.replication.chunk_calls import STORE_UNSYNCED
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.keepers import Keeper, keepers
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 from tests.unit.storage.test_chunk_store import CHUNKS, CONTENT, NAME, NAMES, store_on
@@ -88,7 +88,7 @@ def test_bytes_of_another_name_leave_nothing(may_wait: bool) -> None:
 
 @pytest.mark.parametrize("is_settled", [False, True])
 def test_one_that_was_taken_on_trust_never_counts_if_it_is_wrong(tmp_path: Path, is_settled: bool) -> None:
-    chunk_store, right = LazyChunkStore(tmp_path), bytes(200_000)
+    chunk_store, right = chunk_store_at(tmp_path), bytes(200_000)
     name, wrong = name_of(right), b"!" + right[1:]
     for counted_on in (
         chunk_store.get,

@@ -9,9 +9,9 @@ import trio
 from consensus.log.disk import NoSpace
 from mesh.job import Jobs
 from storage.chunks.compaction import Compaction
-from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.full_disk import retry_while_full
 from storage.maintenance.reclaim import SHORT_BYTES, Reclaim
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.test_garbage_collection import NAME, SEALED, Needed, upkeep_of
 
 pytestmark = pytest.mark.autojump
@@ -44,7 +44,7 @@ class Index(Needed):
 @asynccontextmanager
 async def node(folder, room_bytes):
     trio.lowlevel.current_clock().autojump_threshold = 0  # there are no threads to wait for, and thousands of jumps
-    store, index = LazyChunkStore(folder), Index()
+    store, index = chunk_store_at(folder), Index()
     store.put(NAME, SEALED)
     index.names.add(NAME)
     repair_worker = upkeep_of(store, index)

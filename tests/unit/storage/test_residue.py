@@ -18,6 +18,7 @@ from storage.index.index_rules import version_name
 from storage.maintenance.repair import KEPT_S
 from storage.objects.objects import Objects
 from storage.objects.versions import Versions
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.test_files import PLAIN, contents, stream
 from tests.unit.storage.test_garbage_collection import upkeep_of
@@ -42,7 +43,7 @@ class OnlyHolder:
 @pytest.mark.autojump
 async def test_what_a_quota_refused_or_a_newer_key_replaced_is_collected(tmp_path: Path) -> None:
     (tmp_path / "chunks").mkdir()
-    store = LazyChunkStore(tmp_path / "chunks")
+    store = chunk_store_at(tmp_path / "chunks")
     copies: Any = OnlyHolder(store)
     files, _, keys = fake_files(tmp_path, Objects(copies))
     repair_worker = upkeep_of(store, files)  # type: ignore[arg-type]  # the whole of it, for once
@@ -71,7 +72,7 @@ async def test_what_a_quota_refused_or_a_newer_key_replaced_is_collected(tmp_pat
 @pytest.mark.autojump
 async def test_what_an_old_version_needs_stays_as_long_as_it_does(tmp_path: Path) -> None:
     (tmp_path / "chunks").mkdir()
-    store = LazyChunkStore(tmp_path / "chunks")
+    store = chunk_store_at(tmp_path / "chunks")
     copies: Any = OnlyHolder(store)
     files, _, _ = fake_files(tmp_path, Objects(copies))
     versions = Versions(files)

@@ -26,6 +26,7 @@ from storage.replication.rendezvous import Holder
 from storage.replication.untrusted_calls import UNTRUSTED_FETCH, ProveChunk, proof_of
 from storage.replication.untrusted_store import UntrustedStore
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
+from tests.unit.storage.chunk_stores import chunk_store_at
 from tests.unit.storage.keepers import Keeper, keepers
 
 SEALED = [ChunkCipher(b"k" * 32).encrypt(random.Random(number).randbytes(5000)).ciphertext for number in range(8)]
@@ -56,7 +57,7 @@ async def scene(folder: Path, count: int = 1, *, is_full: bool = False) -> Async
         shelves = []
         for number, untrusted_node in enumerate(untrusted):
             (folder / f"{number}").mkdir()
-            shelves.append(LazyChunkStore(folder / f"{number}"))
+            shelves.append(chunk_store_at(folder / f"{number}"))
             UntrustedStore(shelves[-1], untrusted_node.server, refuse if is_full else lambda: None)
         async with running(untrusted):
             for untrusted_node in untrusted:

@@ -183,7 +183,7 @@ def test_the_api_traces_sql_and_only_sampled_requests_of_known_callers(
 ) -> None:
     front, trace_id = mesh.front, secrets.token_hex(16)
     monkeypatch.setenv("TRACEPARENT", traceparent(trace_id, "00"))
-    front.status()
+    assert front.run("apps", "list").status == 0
     monkeypatch.setenv("TRACEPARENT", traceparent(trace_id))
     token = front.run("auth", "tokens", "create", "unknown", "--scope", "read").out.strip()
     stranger = Client(Path(), node=f"https://{front.host.address}:{API_PORT}", token=token.replace("fct_", "fct_0"))
@@ -198,7 +198,7 @@ def test_the_api_traces_sql_and_only_sampled_requests_of_known_callers(
     (span,) = wait_until("the query's span has arrived", sql_spans)
     assert (span.name, span.is_error, span.attributes["error.type"]) == ("POST /v1/db/query", True, "42P01")
     routes = {span.attributes["http.route"] for span in mesh.collector.trace(trace_id)}
-    assert not routes & {"/v1/status", "/v1/nodes"}
+    assert not routes & {"/v1/apps", "/v1/nodes"}
 
 
 def test_apps_get_no_traceparent_after_the_destination_is_removed(mesh: Mesh) -> None:

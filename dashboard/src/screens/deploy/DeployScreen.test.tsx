@@ -168,7 +168,7 @@ test("a manifest cannot move an app away from its own database", async () => {
 });
 
 test("a further process shares the database of another project only when asked", async () => {
-  apps = [{ name: "shop", database: "shop", project: "other", releases: [] }];
+  apps = [{ name: "shop", database: "shop", project: "other", releases: [], settings: [] }];
   await open({ Procfile: "" });
   await userEvent.selectOptions(screen.getByLabelText("Procfile process"), "worker");
   await screen.findByDisplayValue("shop-worker");
@@ -187,7 +187,7 @@ async function openFor(app: string, files: Files) {
 }
 
 test("a redeploy of a further process chooses that process", async () => {
-  apps = [{ name: "shop-worker", kind: "worker", releases: [] }];
+  apps = [{ name: "shop-worker", kind: "worker", releases: [], settings: [] }];
   await openFor("shop-worker", { Procfile: "" });
   await click("Continue", "Review");
   await find("Plan for shop-worker");
@@ -196,7 +196,7 @@ test("a redeploy of a further process chooses that process", async () => {
 });
 
 test("a web service becomes a worker only when asked", async () => {
-  apps = [{ name: "shop", kind: "web", releases: [] }];
+  apps = [{ name: "shop", kind: "web", releases: [], settings: [] }];
   await openFor("shop", { Procfile: "" });
   await userEvent.selectOptions(screen.getByLabelText("Procfile process"), "worker");
   await waitFor(() => expect(useWizard.getState().draft?.process).toBe("worker"));
@@ -233,7 +233,7 @@ test("an app that appears after the review is not replaced", async () => {
   await open({ "app.yaml": MANIFEST });
   await click("Continue", "Review");
   await find("Plan for shop");
-  apps = [{ name: "shop", releases: [{ release: 1, bundle: "theirs", created_at: "" }] }];
+  apps = [{ name: "shop", settings: [], releases: [{ release: 1, bundle: "theirs", created_at: "" }] }];
   await click("Deploy shop");
   await find("shop was deployed after the review");
   expect(changes).toEqual(["upload"]);

@@ -116,8 +116,10 @@ def test_only_an_unknown_folder_is_set_aside(mesh):
     assert [(each.folder, each.is_kept) for each in mesh.state.leftovers] == [(SECOND, True)]
 
 
-def test_the_number_of_volumes_is_limited(mesh, monkeypatch):
-    monkeypatch.setattr(ledger_volumes, "EARLIER_VOLUMES_MAX", 1)
+@pytest.mark.parametrize(("limit", "sharing_level"), [("VOLUMES_MAX", 0), ("EARLIER_VOLUMES_MAX", 99)])
+def test_the_number_of_volumes_is_limited(mesh, monkeypatch, limit, sharing_level):
+    monkeypatch.setattr(ledger_volumes, "SHARING_LEVEL", sharing_level)
+    monkeypatch.setattr(ledger_volumes, limit, 1)
     monkeypatch.setattr(ledger_volumes, "APPS_MAX", 1)
     assert mesh.say(AddVolume(APP, "more", SECOND)) == "limit.volumes"
     upload = VolumeOperation(SECOND, OperationKind.IMPORT, mesh.home, (NAME,), upload="u")

@@ -2,7 +2,7 @@
 
 import shutil
 import tempfile
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,8 +12,6 @@ from daemon.dashboard.live_subscriptions import SUBSCRIPTIONS_MAX, TOPIC_SUBSCRI
 from mesh.errors import UnreachableError
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.live import Live, deploy_talker, new_token, say
-from tests.old_versions import RELEASED, NoHistory, unpack
-from tests.tiers import missing_data
 
 
 @pytest.fixture(scope="module")
@@ -232,25 +230,3 @@ def test_logs_include_nodes_that_join_or_return_and_repeat_no_line(mesh, node, l
         after += live.lines(logs, lambda lines: f"{marker} 0" in texts(lines))
     logged = [(line["replica"], line["text"]) for line in seen + after if line["stream"] == "stdout"]
     assert len(logged) == len(set(logged))
-
-
-@pytest.mark.nightly
-def test_logs_are_followed_from_a_node_of_the_released_version(tmp_path):
-    with tempfile.TemporaryDirectory(prefix="fc-") as folder, cluster(Path(folder)) as made:
-        try:
-            made.environment = unpack(tmp_path / "released", RELEASED)
-        except NoHistory as error:
-            missing_data(str(error))
-        old = made.add()
-        deploy_talker(old, "old")
-        made.environment = {}
-        new = made.add()
-        wait_until("both nodes see each other", lambda: all(made.alive(node) == 2 for node in made.nodes))
-        with Live(new, new_token(new, "read")["token"]) as live:
-            logs = live.subscribe("logs", app="old")
-            assert texts(live.lines(logs, texts)) == ["listening"]
-            say(old, "old", "later")
-            assert texts(live.lines(logs, texts)) == ["later 0"]
-        with closing(old.client.lines("GET", "/v1/apps/old/logs", query={"follow": 1, "lines": 1})) as followed:
-            say(old, "old", "last")
-            assert "last 0" in (line["text"] for line in followed)

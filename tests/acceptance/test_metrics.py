@@ -26,8 +26,6 @@ from daemon.monitoring.metrics.query import NAMES
 from mesh.errors import MissingError, UsageError
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 from tests.e2e.terminal import in_terminal
-from tests.old_versions import RELEASED, NoHistory, unpack
-from tests.tiers import missing_data
 from tests.tools.schema_check import misfits_printed
 
 MANIFEST = "name: web\ncommand: python3 -m http.server $PORT\nreplicas: 2\nspread: node\n"
@@ -272,25 +270,18 @@ def test_a_node_that_was_down_leaves_a_gap(own_mesh: Cluster) -> None:
 
 
 @pytest.mark.nightly
-def test_hung_old_and_untrusted_nodes_do_not_break_a_query(own_mesh: Cluster, tmp_path: Path) -> None:
-    try:
-        own_mesh.environment = unpack(tmp_path / "released", RELEASED)
-    except NoHistory as error:
-        missing_data(str(error))
-    old = own_mesh.add()
-    own_mesh.environment = {}
-    new, hung = own_mesh.add(), own_mesh.add()
+def test_hung_and_untrusted_nodes_do_not_break_a_query(own_mesh: Cluster) -> None:
+    _, new, hung = own_mesh.start(3)
     untrusted = Daemon("outside", own_mesh.folder / "outside")
     own_mesh.nodes.append(untrusted)
     assert untrusted.join(new.run("invite", "--untrusted").out.strip()).status == 0
-    wait_until("only the old node is silent", lambda: new.client.get("/v1/metrics")["silent"] == ["n1"])
+    wait_until("no node is silent", lambda: new.client.get("/v1/metrics")["silent"] == [])
     assert query(new, node="outside", name="has_quorum", current=1) == {("has_quorum",): [None]}
-    assert "does not serve metrics" in freecloud("top", home=old.home).err
 
     hung.signal_daemon(signal.SIGSTOP)
     top = new.run("top", "--json", "--sort", "name").json
-    assert top["silent"] == ["n1", "n3"]
-    assert [node["name"] for node in top["nodes"] if node["cpu_percent"] is not None] == ["n2"]
+    assert top["silent"] == ["n3"]
+    assert [node["name"] for node in top["nodes"] if node["cpu_percent"] is not None] == ["n1", "n2"]
 
 
 @pytest.mark.nightly

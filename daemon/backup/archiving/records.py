@@ -16,9 +16,8 @@ TIMEOUT_S = 180.0
 
 
 def archive_level(client: Client) -> int:
-    """Return the level at which to write an archive. A node that an upgrade holds may yet return to its old version."""
-    hold = client.get("/v1/status").get("hold")
-    return FEATURE_LEVEL if hold is None else min(FEATURE_LEVEL, int(hold["feature_level"]))
+    """Return the mesh's level, so that every version which can run the mesh can also restore its archive."""
+    return int(client.get("/v1/status")["mesh"]["feature_level"])
 
 
 def read_records(context: Context, section: str) -> list[tuple[str, dict[str, Any]]]:

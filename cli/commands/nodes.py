@@ -254,8 +254,6 @@ def list_links(options: argparse.Namespace) -> int:
     output.table(["node", "peer", "path", "transport", "round trip"], rows)
     if answer["silent"]:
         output.note(f"links may be missing: no response from {', '.join(answer['silent'])}")
-    if answer["outdated"]:
-        output.note(f"links may be missing: an older version runs on {', '.join(answer['outdated'])}")
     if skipped := len(answer["not_asked"]):
         output.note(f"links may be missing: skipped {output.count(skipped, 'node')}; name a node to see its links")
     return 0

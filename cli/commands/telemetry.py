@@ -74,7 +74,7 @@ def add_destination(options: argparse.Namespace) -> int:
     if options.interval is not None:
         body["interval_s"] = duration_ms(options.interval) // 1000
     client = client_of(options)
-    client.get(PATH)  # an absent or too old daemon must be reported before the prompts
+    client.get(PATH)  # an absent daemon must be reported before the prompts
     body |= read_target(options.kind, options.url, options.with_token, options.header)
     added: DestinationChanged = client.post(PATH, body, timeout=TEST_S)
     if options.json:

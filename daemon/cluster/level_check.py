@@ -69,15 +69,6 @@ def level_notice(state: LedgerState, me: NodeId, linked: Collection[NodeId]) -> 
     )
 
 
-def require_level(state: LedgerState, level: int, what: str) -> None:
-    """Raise UpgradeNeeded with the message `what`, naming the older nodes, unless the mesh has reached `level`."""
-    if state.mesh is not None and state.mesh.feature_level >= level:
-        return
-    old = sorted(each.name for each in state.active_members().values() if each.trusted and each.feature_level < level)
-    why = f"older versions run on {', '.join(old)}" if old else "the mesh is still completing its upgrade"
-    raise UpgradeNeeded(what, why=why, hint="upgrade these nodes" if old else "try again")
-
-
 def _set_level(facts: Facts, entry: CreateMesh | RaiseFeatureLevel, context: Context) -> Result:
     """Apply an entry that sets the feature level; undo it and raise UpgradeNeeded if the new level is unsupported.
 

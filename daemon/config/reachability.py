@@ -16,7 +16,7 @@ FROM_HERE_ONLY = (
     "`freecloud down`, then `freecloud up --listen ADDRESS:PORT` with an address that they can reach"
 )
 
-URL_NOT_YET = "the token does not contain this node's public URL, because some nodes run an older version; upgrade them"
+URL_NOT_YET = "the token does not contain this node's public URL, because the mesh has not recorded it yet; try again"
 
 PORTS_TRIED = 100
 """One machine may run several nodes, of this mesh or of others."""

@@ -163,7 +163,7 @@ class Links(TypedDict):
     links: list[Link]  # One for each connected pair, sorted by names
     reported: list[str]  # Names of the nodes that listed their links; a link between two other nodes is missing
     silent: list[str]  # Names of the nodes that are down or did not respond
-    outdated: list[str]  # Names of the nodes whose version cannot list its links
+    outdated: list[str]  # Always empty
     not_asked: list[str]  # Names of the nodes beyond the 25 that one request asks; request each with `node`
 
 

@@ -16,7 +16,6 @@ from mesh.versioned import Codec
 
 logger = logging.getLogger(__name__)
 
-LEVEL = 30
 ROLES_MAX = 256
 ASK_S = 5.0
 

@@ -63,9 +63,6 @@ function Peers({ name, nodes, links }: { name: string; nodes: Node[]; links: Lin
       )}
       <div className="space-y-1 text-xs wrap-anywhere text-muted-foreground empty:hidden">
         {links.silent.length > 0 && <p className="text-warning">No response from {listNames(links.silent)}.</p>}
-        {links.outdated.length > 0 && (
-          <p className="text-warning">An older version runs on {listNames(links.outdated)}, so links may be missing.</p>
-        )}
         {links.not_asked.length > 0 && <p>Only {plural(links.reported.length, "node")} were asked for links.</p>}
         {hasUnlinked && links.reported.includes(name) && (
           <p>Nodes connect on demand, so a missing link is not a fault.</p>

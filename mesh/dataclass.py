@@ -73,7 +73,7 @@ def _generate_method(cls: type, name: str) -> Callable[..., Any]:
 def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:
     """Generate an `__init__` that has the standard dataclass signature and writes the slots directly."""
     namespace: dict[str, Any] = {"MISSING": MISSING}
-    parameters, lines = ["self"], []
+    parameters, keywords, lines = ["self"], list[str](), []
     for index, field in enumerate(fields):
         value, default = field.name, ""
         if field.default_factory is not MISSING:
@@ -85,9 +85,11 @@ def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:
         elif not field.init:
             continue  # `__post_init__` sets it
         if field.init:
-            parameters.append(field.name + default)
+            (keywords if field.kw_only else parameters).append(field.name + default)
         namespace[f"set{index}"] = getattr(cls, field.name).__set__
         lines.append(f"    set{index}(self, {value})")
+    if keywords:
+        parameters += ["*", *keywords]
     if hasattr(cls, "__post_init__"):
         lines.append("    self.__post_init__()")
     exec("\n".join([f"def __init__({', '.join(parameters)}):", *(lines or ["    pass"])]), namespace)  # noqa: S102

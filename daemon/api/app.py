@@ -18,15 +18,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Match, Route
 
-from daemon.api.access import certificate, cors
+from daemon.api.access import certificate
 from daemon.api.access.app_tokens import admitted
-from daemon.api.access.authenticator import Authenticator
 from daemon.api.accounts.routes import SIGN_IN
 from daemon.api.apps import app_exec
 from daemon.api.apps.exec_websocket import serve_exec
 from daemon.api.apps.proxy import serve_proxy
 from daemon.api.apps.websocket_client import WebSocketClient, bearer_of, refuse, with_subprotocol
 from daemon.api.auditing import Recording, is_audited
+from daemon.api.authentication import cors
+from daemon.api.authentication.authenticator import Authenticator
 from daemon.api.body import check_query
 from daemon.api.files import shares
 from daemon.api.git import routes as git

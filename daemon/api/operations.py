@@ -14,7 +14,7 @@ from typing import Any, Generic
 
 from starlette.requests import Request
 
-from daemon.api.access.authenticator import Authenticator
+from daemon.api.authentication.authenticator import Authenticator
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.schemas import components, reference
 from daemon.api.services import Services

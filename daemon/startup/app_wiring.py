@@ -82,6 +82,7 @@ from daemon.startup.features import FEATURES, OPERATIONS
 from daemon.startup.mesh_components import MeshComponents
 from daemon.startup.minimum_level import EARLY_FEATURES, MinimumLevelGate
 from daemon.startup.storage_wiring import StorageServices
+from daemon.startup.tracing import follow_destinations
 from mesh.http.asgi import asgi_handler, serve_asgi
 from mesh.http.messages import HttpRefused
 from mesh.job import Jobs
@@ -171,7 +172,10 @@ class AppServices:
         services = self._make_services(mesh)
         self._api = Api(services, OPERATIONS, services.audit)
         self._ingress.set_hooks(asgi_handler(gate.guard(self._api)))
-        self.shutdown = Shutdown(
+        self.shutdown = self._make_shutdown(mesh, confinement)
+
+    def _make_shutdown(self, mesh: MeshComponents, confinement: Confinement) -> Shutdown:
+        return Shutdown(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
             runner=self._runner,
@@ -263,6 +267,7 @@ class AppServices:
             await self._start_ingress(nursery)
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
+        self._mesh.tasks.start("tracing", partial(follow_destinations, self._api))
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners
@@ -621,7 +626,6 @@ class AppServices:
             **{each.name: getattr(apps, each.name) for each in fields(AppComponents)},
             deploys=DeployService(apps, self._jobs),
             features=FEATURES,
-            api=lambda: self._api,
             gossip=mesh.gossip,
             address_book=mesh.address_book,
             own_record=self._own,

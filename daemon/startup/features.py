@@ -47,7 +47,7 @@ from daemon.api.cluster import (
     upgrade,
     wake,
 )
-from daemon.api.feature import Feature, NodeHooks
+from daemon.api.feature import Feature
 from daemon.api.files import audit, buckets, cdn, remotes, renames, s3_keys, shares, uploads, versions
 from daemon.api.files import stop_hooks as file_stops
 from daemon.api.git import routes as git
@@ -59,6 +59,7 @@ from daemon.api.postgres import restore as postgres_restore
 from daemon.api.postgres import server as postgres_server
 from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
+from daemon.api.services import NodeHooks
 from daemon.api.sql import csv_import, database, database_moves, db_instances, logins, shards
 from daemon.api.volumes import routes as volumes
 from daemon.apps.dns import PREFIX as DNS_NAME
@@ -94,7 +95,6 @@ from daemon.providers.keeper import RESTORED_LOGIN
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.registry_logins import PREFIX as REGISTRY_LOGIN
 from daemon.sql.sql_salt import NAME as SQL_SALT
-from daemon.startup.tracing import follow_destinations
 from query.catalog.definitions import INSTANCE_SECRET
 from scheduler.manifest.app_secrets import APP_SECRETS
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT
@@ -346,7 +346,7 @@ FEATURES = (
     Feature(
         "telemetry",
         telemetry.OPERATIONS,
-        tasks={"export": lambda s: s.exports.run, "tracing": lambda s: partial(follow_destinations, s.api())},
+        tasks={"export": lambda s: s.exports.run},
         warnings={"telemetry": lambda s: s.exports.warnings()},
         secret_kinds={DESTINATIONS: Treatment.AFTER_APPS},
         backup="daemon.backup.rules.telemetry",

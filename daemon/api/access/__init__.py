@@ -1,1 +1,1 @@
-"""Authentication of callers, API tokens, and the checks of Host and Origin."""
+"""The routes for API tokens and the API's certificate, and what app tokens and anonymous callers may send."""

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import replace
 
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.apps.secrets import check_names
 from daemon.api.body import json_of
+from daemon.api.cluster.views import job_document
+from daemon.api.deploy_jobs import JobProgress, caller_of, front_page_in
 from daemon.api.operations import Call, Operation
-from daemon.api.views import job_document
 from daemon.deploys.apps import Deployment, described_commit
 from daemon.deploys.caller import Caller
 from daemon.deploys.settings import SettingsChange, plan_change
@@ -44,11 +43,6 @@ CHANGE = schema(
     base="integer",
     no_page_check="boolean",
 )
-
-
-def front_page_in(request: Mapping[str, object]) -> str | None:
-    """Return the `front_page` for `create_release` that a request's field `no_page_check` stands for."""
-    return "" if request.get("no_page_check") else None
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:

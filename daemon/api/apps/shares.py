@@ -5,9 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from consensus.ledger.records import Member
-from daemon.api.feature import NodeHooks
 from daemon.api.operations import LazyHandler, Operation
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services
 from daemon.apps.projects.members import current_manifests
 from daemon.documents.shares import HostShare, HostShares
 from daemon.web.validation import schema

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from consensus.ledger.records import ReleaseState
-from daemon.api.feature import NodeHooks
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services
 from daemon.backup.command_lock import is_command_running
 from daemon.cluster.stop_report import StopReport
 from daemon.deploys.job_records import deploying_nodes

@@ -6,9 +6,9 @@ from typing import Any
 
 import trio
 
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.body import json_of
 from daemon.api.catalog.routes import CHECK, INSTALL, UPDATE
+from daemon.api.deploy_jobs import JobProgress, caller_of
 from daemon.api.operations import Call
 from daemon.apps.catalog.shipped import files_of, shipped_entry
 from daemon.cluster.leader_wait import change_deadline

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from consensus.ledger.ledger_traffic import BYTES_MAX, SetAllowance, for_traffic
 from daemon.api.body import json_of
+from daemon.api.cluster.views import node_document
 from daemon.api.operations import Call, Operation
-from daemon.api.views import node_document
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member
 from daemon.documents.nodes import Node

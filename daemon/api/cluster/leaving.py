@@ -20,9 +20,8 @@ from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.cluster.nodes import change_of
 from daemon.api.cluster.roles import check_not_last
-from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
+from daemon.api.services import Services, node_hooks
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, live_members, observed

@@ -9,9 +9,9 @@ from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster import links, roles
 from daemon.api.cluster.upgrade import upgrade_document
+from daemon.api.cluster.views import node_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import node_document
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.discovery.address_book import address_as_typed
 from daemon.cluster.invites import check_invite, make_invite

@@ -16,9 +16,8 @@ from consensus.groups.recovery import GroupPosition
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
-from daemon.api.feature import Recovery, node_hooks
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
+from daemon.api.services import Recovery, Services, node_hooks
 from daemon.base.clock import deadline_in
 from daemon.documents.recovery import Recovered, RecoveryPlan
 from daemon.documents.recovery import Survivor as SurvivorDocument

@@ -13,9 +13,8 @@ from consensus.ledger.ledger_entries import ChangeMember, Refused
 from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_eligible, voter_count
 from daemon.api.body import json_of
-from daemon.api.feature import node_hooks
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
+from daemon.api.services import Services, node_hooks
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member, live_members

@@ -14,9 +14,8 @@ from consensus.raft.messages import Configuration
 from consensus.raft.quorum import is_quorum
 from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
-from daemon.api.feature import NodeHooks, node_hooks
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services, node_hooks
 from daemon.base.clock import deadline_in
 from daemon.cluster.stop_report import StopReport
 from daemon.documents.system import StopCheck, StopKind

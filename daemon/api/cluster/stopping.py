@@ -12,8 +12,7 @@ from consensus.groups.placement import desired_voters
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
 from consensus.raft.quorum import is_quorum
-from daemon.api.feature import node_hooks
-from daemon.api.services import Services
+from daemon.api.services import Services, node_hooks
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members
 from mesh.errors import DeadlineError

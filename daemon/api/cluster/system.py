@@ -10,10 +10,9 @@ from consensus.ledger.ledger_entries import ChangeMember, Unassign
 from consensus.ledger.records import UNTIL_OUT, UNTIL_RESTARTED, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import stop_warnings, wait_for_voter_handover
-from daemon.api.feature import node_hooks
+from daemon.api.cluster.views import job_document
 from daemon.api.operations import Call, Operation
-from daemon.api.services import Services
-from daemon.api.views import job_document
+from daemon.api.services import Services, node_hooks
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline

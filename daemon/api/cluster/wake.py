@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from daemon.api.cluster.views import node_document
 from daemon.api.operations import Call, Operation
-from daemon.api.views import node_document
 from daemon.cluster.member_status import find_member
 from daemon.documents.nodes import Node
 from mesh.errors import UnavailableError, UsageError

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
-from daemon.api.feature import NodeHooks
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services
 from daemon.cluster.stop_report import StopReport
 from mesh.names import NodeId
 from storage.replication.placement import WRITE_QUORUM

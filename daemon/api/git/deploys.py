@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
-from daemon.api.apps.deploys import front_page_in
 from daemon.api.body import json_of
+from daemon.api.deploy_jobs import JobProgress, caller_of, front_page_in
 from daemon.api.git.follows import check_poll
 from daemon.api.git.routes import DEPLOY
 from daemon.api.operations import Call

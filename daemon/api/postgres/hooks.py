@@ -7,8 +7,7 @@ from collections.abc import Collection
 from consensus.ledger.ledger_moves import Phase
 from consensus.ledger.postgres_records import Keep
 from consensus.ledger.records import Member
-from daemon.api.feature import NodeHooks, Progress, Recovery
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Progress, Recovery, Services
 from daemon.cluster.stop_report import StopReport
 from daemon.documents.nodes import NodeLeaving
 from daemon.postgres.archive_rescue import continue_from_archive

@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import Any, TypeVar
 
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.body import json_of
+from daemon.api.deploy_jobs import JobProgress, caller_of
 from daemon.api.operations import Call
 from daemon.api.projects.routes import DEPLOY
 from daemon.apps.compose.plan import FolderUse

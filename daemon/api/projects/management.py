@@ -7,7 +7,7 @@ from collections.abc import Collection
 import trio
 
 from daemon.api.apps.app_logs import line_count, stream_logs
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
+from daemon.api.deploy_jobs import JobProgress, caller_of
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.api.volumes.views import volume_documents

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from daemon.api.apps.deploy_jobs import JobProgress, caller_of
 from daemon.api.body import json_of
+from daemon.api.deploy_jobs import JobProgress, caller_of
 from daemon.api.operations import Call
 from daemon.api.projects.routes import ROLLBACK
 from daemon.deploys.projects.rollback_plans import plan_rollback

@@ -8,9 +8,8 @@ from __future__ import annotations
 from functools import partial
 
 from consensus.ledger.records import Member
-from daemon.api.feature import NodeHooks
 from daemon.api.operations import LazyHandler, Operation
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services
 from daemon.cluster.stop_report import StopReport
 from daemon.documents.nodes import NodeLeaving
 from daemon.documents.shards import ShardPinned, Shards, ShardsForgotten

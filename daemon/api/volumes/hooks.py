@@ -6,8 +6,7 @@ import trio
 
 from consensus.ledger.records import Member
 from consensus.ledger.volume_records import AppVolumes, Reason
-from daemon.api.feature import NodeHooks, Progress, Recovery
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Progress, Recovery, Services
 from daemon.apps.volumes.mounts import borrowers_of, running_users
 from daemon.apps.volumes.warnings import absence, current_view, drain_obstacle, is_up, specs_of, worst_loss
 from daemon.cluster.stop_report import StopReport

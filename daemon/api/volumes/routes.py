@@ -5,9 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from daemon.api.feature import NodeHooks
 from daemon.api.operations import ARCHIVE, LazyHandler, Operation
-from daemon.api.services import Services
+from daemon.api.services import NodeHooks, Services
 from daemon.apps.volumes import warnings
 from daemon.documents.volumes import (
     ImportRoom,

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from daemon.api.access.member_origins import REMOVED_S, MemberOrigins
+from daemon.api.authentication.member_origins import REMOVED_S, MemberOrigins
 
 
 def record(name, mesh, api, ingress="127.0.0.1:8080", api_url=""):

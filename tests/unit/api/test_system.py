@@ -15,8 +15,8 @@ from consensus.ledger.ledger_entries import Admit, ChangeMember
 from consensus.ledger.records import MemberStatus
 from consensus.raft.messages import Configuration
 from daemon.api.cluster.system import _stop
-from daemon.api.feature import Feature, NodeHooks, Progress
-from daemon.api.services import Services
+from daemon.api.feature import Feature
+from daemon.api.services import NodeHooks, Progress, Services
 from daemon.base.changes import ChangeSignal
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits

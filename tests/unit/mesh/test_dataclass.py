@@ -24,6 +24,7 @@ class Ours:
     name: str
     size: int = 7
     tags: list[str] = field(default_factory=list)
+    note: str = field(default="", repr=False, kw_only=True)
     secret: str = field(default="", repr=False, compare=False)
     length: int = field(init=False)
 
@@ -38,6 +39,7 @@ class Theirs:
     name: str
     size: int = 7
     tags: list[str] = field(default_factory=list)
+    note: str = field(default="", repr=False, kw_only=True)
     secret: str = field(default="", repr=False, compare=False)
     length: int = field(init=False)
 
@@ -69,7 +71,8 @@ def test_it_is_made_shown_compared_and_copied_alike(cls: type[Ours]) -> None:
     assert one != cls("a")
     assert one != Sized(7)
     assert dataclasses.replace(one, name="bc") == cls("bc", 7, ["x"])
-    assert dataclasses.astuple(one) == ("a", 7, ["x"], "s", 1)
+    assert dataclasses.astuple(one) == ("a", 7, ["x"], "", "s", 1)
+    assert (cls("a", 7, [], "s", note="n").secret, cls("a", note="n").note) == ("s", "n")
     for other in (pickle.loads(pickle.dumps(one)), copy.deepcopy(one)):  # noqa: S301
         assert (other, other.secret) == (one, "s")
     assert cls("a").tags is not cls("a").tags

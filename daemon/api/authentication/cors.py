@@ -1,6 +1,6 @@
 """CORS headers that let a dashboard page loaded from another node call this node's API.
 
-`daemon.api.access.origins.Origins` decides which origins get them. No response allows credentials.
+`daemon.api.authentication.origins.Origins` decides which origins get them. No response allows credentials.
 """
 
 from __future__ import annotations

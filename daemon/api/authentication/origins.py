@@ -19,7 +19,7 @@ import trio
 from starlette.requests import Request
 
 from consensus.ledger.ledger_domains import Domain
-from daemon.api.access.member_origins import MemberOrigins, api_origins, is_local
+from daemon.api.authentication.member_origins import MemberOrigins, api_origins, is_local
 from daemon.api.services import Services
 from daemon.apps.domains.ownership import dashboard_domain, node_records
 from daemon.config.api_urls import api_origin, named_origins

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.records import ApiToken
-from daemon.api.access.origins import Origins
+from daemon.api.authentication.origins import Origins
 from daemon.api.services import Services
 from daemon.web.auth import Principal, Throttle, check_alive, offers_token, principal_of, principal_of_token
 from daemon.web.sign_ins import ACCESS_PREFIX, SignIns, is_browser

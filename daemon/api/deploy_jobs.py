@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import partial
 
 from daemon.api.operations import Call
@@ -27,6 +28,11 @@ def caller_of(call: Call) -> Caller:
         raise UsageError(f"invalid header {DISCONNECT_HEADER}", why="its only value is cancel")
     host = call.request.url.hostname or ""
     return Caller(call.principal, host, partial(call.auth.check_still, call.principal), job_id)
+
+
+def front_page_in(request: Mapping[str, object]) -> str | None:
+    """Return the `front_page` for `create_release` that a request's field `no_page_check` stands for."""
+    return "" if request.get("no_page_check") else None
 
 
 class JobProgress(Lines[Line]):

@@ -15,7 +15,7 @@ from cli import output
 from cli.options import client_of, common
 from cli.project.deploy_flags import take_folder
 from cli.project.entry_choice import add_entry_flag, chosen_source, with_entry
-from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.detection.stored_settings import stored_settings, stored_variables
 from daemon.apps.source.deployed_app import (
     URL,
     check_same_project,
@@ -25,7 +25,6 @@ from daemon.apps.source.deployed_app import (
     namesake_warnings,
     own_secrets,
     postgres_obstacle,
-    stored_variables,
 )
 from daemon.apps.source.manifest_file import find_manifest
 from daemon.apps.source.options import dockerfile_in

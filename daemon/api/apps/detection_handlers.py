@@ -17,8 +17,7 @@ from daemon.apps.detection.env_example import example_paths, find_lacking, given
 from daemon.apps.detection.existing_app import app_names, group_of, source_of
 from daemon.apps.detection.findings import findings_of, has_never_run
 from daemon.apps.detection.image_app import detect_image
-from daemon.apps.detection.stored_settings import stored_settings
-from daemon.apps.source.deployed_app import stored_variables
+from daemon.apps.detection.stored_settings import stored_settings, stored_variables
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_app
 from daemon.deploys.steps.secrets import app_secrets_of

@@ -24,6 +24,12 @@ def stored_settings(app: App | None) -> dict[str, str | None]:
     return {**dict.fromkeys(app.get("removed_settings", ())), **values}
 
 
+def stored_variables(app: App | None) -> list[str]:
+    """Return the names of the variables that `apps set` gave an app."""
+    keys = (key for key, value in stored_settings(app).items() if value is not None)
+    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]
+
+
 def apply_stored(draft: Draft, stored: Mapping[str, str | None]) -> None:
     """Write the stored values of keys that detection can choose, and leave out variables and removed keys.
 

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from daemon.apps.detection.stored_settings import stored_settings
 from daemon.apps.source.app_secrets import set_app_secrets
 from daemon.client import Client, segment
 from mesh.errors import ConflictError, MissingError, RefusedError
@@ -33,12 +32,6 @@ def find_app(client: Client, name: str) -> App | None:
 def own_secrets(client: Client, name: str) -> list[str]:
     """Return the names of an app's own secrets."""
     return set_app_secrets(client, name, {}, dry_run=True)["names"]
-
-
-def stored_variables(app: App | None) -> list[str]:
-    """Return the names of the variables that `apps set` gave an app."""
-    keys = (key for key, value in stored_settings(app).items() if value is not None)
-    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]
 
 
 def names_external_database(values: Mapping[str, str]) -> bool:

@@ -13,7 +13,7 @@ from daemon.apps.detection.detect import chooses_postgres
 from daemon.apps.detection.existing_app import app_names, group_of, source_of
 from daemon.apps.detection.findings import findings_of
 from daemon.apps.detection.render_yaml import FILES as RENDER_FILES
-from daemon.apps.detection.stored_settings import stored_settings
+from daemon.apps.detection.stored_settings import stored_settings, stored_variables
 from daemon.apps.source.deployed_app import (
     URL,
     check_same_project,
@@ -25,7 +25,6 @@ from daemon.apps.source.deployed_app import (
     namesake_warnings,
     own_secrets,
     postgres_obstacle,
-    stored_variables,
 )
 from daemon.apps.source.detection import chooses, detect_folder, first_file, folder_name, project_errors_first, report
 from daemon.apps.source.identity import project_ids, with_project

@@ -11,7 +11,7 @@ from daemon.startup.features import OPERATIONS
 AT_START = "daemon.__main__, daemon.startup.supervisor, daemon.startup.node, daemon.startup.app_wiring"
 FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entries"
 
-OF_NO_USE = {"difflib", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
+OF_NO_USE = {"difflib", "dulwich", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 
 TO_KEEP_TABLES = {
     *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context"),
@@ -35,6 +35,10 @@ def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
     assert not loaded & OF_NO_USE
     of_sql = {name.removeprefix("query.") for name in loaded if name.startswith("query.")}
     assert {name for name in of_sql if not name.startswith(("store", "channel"))} <= TO_KEEP_TABLES
+
+
+def test_detection_through_the_api_loads_no_git_library() -> None:
+    assert "dulwich" not in loaded_by("daemon.api.apps.detection_handlers")
 
 
 def test_a_fresh_node_has_loaded_no_module_of_a_lazy_handler() -> None:

@@ -8,22 +8,10 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-_NOTHING = rb"(?!)"
-_CLASSES = {
-    b"alnum": rb"0-9A-Za-z",
-    b"alpha": rb"A-Za-z",
-    b"blank": rb" \t",
-    b"cntrl": rb"\x00-\x1f\x7f",
-    b"digit": rb"0-9",
-    b"graph": rb"!-~",
-    b"lower": rb"a-z",
-    b"print": rb" -~",
-    b"punct": rb"!-/:-@\[-`{-~",
-    b"space": rb" \t\n\r",
-    b"upper": rb"A-Z",
-    b"xdigit": rb"0-9A-Fa-f",
-}
-_MEMBER = re.compile(rb"\[:(?P<name>[^\]]*):\]|(?P<low>\\.|[^\\])(?:-(?P<high>\\.|[^\]\\]))?", re.DOTALL)
+from dulwich.wildmatch import MalformedPattern, translate
+
+_NOTHING = re.compile(rb"(?!)")
+_SPELLINGS = re.compile(rb"(?<![^/])(?P<folders>\*{2,}\\/)|(?P<stars>\*{3,})|\\(?P<escaped>.?)", re.DOTALL)
 
 
 class Rule(NamedTuple):
@@ -64,50 +52,24 @@ def parse_rules(content: bytes, base: bytes = b"", *, ignore_case: bool = False)
 
 def compile_glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
     """Translate a glob into a regular expression. A malformed glob matches nothing, as in git."""
-    expression, position = b"", 0
-    while position < len(pattern):
-        char = pattern[position : position + 1]
-        if char == b"*":
-            part, position = _stars(pattern, position)
-        elif char == b"[":
-            part, position = _bracket(pattern, position + 1)
-        elif char == b"\\":
-            part, position = re.escape(pattern[position + 1 : position + 2]) or _NOTHING, position + 2
-        else:
-            part, position = rb"[^/]" if char == b"?" else re.escape(char), position + 1
-        expression += part
+    try:
+        expression = translate(_SPELLINGS.sub(_usual_spelling, pattern))
+    except MalformedPattern:
+        return _NOTHING
     return re.compile(expression, re.DOTALL | (re.IGNORECASE if ignore_case else 0))
 
 
 def is_malformed(glob: re.Pattern[bytes]) -> bool:
     """Return whether `compile_glob` made this expression from a malformed glob."""
-    return _NOTHING in glob.pattern
+    return glob is _NOTHING
 
 
-def _stars(pattern: bytes, start: int) -> tuple[bytes, int]:
-    """Translate a run of asterisks. Two or more cross folders only if they are a whole path component."""
-    rest = pattern[start:].lstrip(b"*")
-    end = len(pattern) - len(rest)
-    if end - start > 1 and pattern[:start][-1:] in (b"", b"/"):
-        if rest.startswith(b"/"):
-            return rb"(?:.*/)?", end + 1
-        if not rest or rest.startswith(b"\\/"):
-            return rb".*", end
-    return rb"[^/]*", end
-
-
-def _bracket(pattern: bytes, start: int) -> tuple[bytes, int]:
-    """Translate the bracket expression whose content begins at `start`."""
-    negated = pattern[start : start + 1] in (b"!", b"^")
-    members, position = b"", start + negated
-    while not members or pattern[position : position + 1] != b"]":
-        member = _MEMBER.match(pattern, position)
-        if member is None or (member["name"] is not None and member["name"] not in _CLASSES):
-            return _NOTHING, len(pattern)
-        position = member.end()
-        if member["name"] is not None:
-            members += _CLASSES[member["name"]]
-        else:
-            low, high = member["low"][-1], (member["high"] or member["low"])[-1]
-            members += rb"\x%02x-\x%02x" % (low, max(low, high))
-    return rb"(?!/)[" + b"^" * negated + members + b"]", position + 1
+def _usual_spelling(found: re.Match[bytes]) -> bytes:
+    """Rewrite what dulwich reads otherwise than git: three asterisks, an escaped slash and a final backslash."""
+    if found["folders"]:
+        return b"*/**/"
+    if found["stars"]:
+        return b"**"
+    if not found["escaped"]:
+        raise MalformedPattern(found.string)
+    return b"/" if found["escaped"] == b"/" else found[0]

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from daemon.apps.source.git.commit import Checkout, checkout_of
-from daemon.apps.source.git.objects import read_object
+from daemon.apps.source.git.commit import Checkout, checkout_of, describe_commit
+from daemon.apps.source.git.objects import OBJECT_BYTES_MAX, read_object
 
 pytestmark = pytest.mark.integration
 
@@ -95,3 +95,52 @@ def test_commits_that_are_packed_as_deltas_are_read(top: Path, by_offset: str) -
     for commit in git(top, "rev-list", "HEAD").split():
         content = read_object(top / ".git" / "objects", bytes.fromhex(commit))
         assert content is not None and content.decode().strip() == git(top, "cat-file", "commit", commit)
+
+
+@pytest.mark.parametrize("words", ["status", "repack -adf"])
+def test_a_commit_that_inflates_beyond_the_limit_is_not_read(top: Path, words: str) -> None:
+    (message := top.parent / "message").write_text("x" * (OBJECT_BYTES_MAX + 100))
+    git(top, "commit", "-q", "--allow-empty", "-F", str(message))
+    git(top, *words.split())
+    commit = git(top, "rev-parse", "HEAD")
+    assert (found(top), describe_commit(top, commit)) == (Checkout(commit, None), {})
+
+
+def test_a_delta_that_grows_beyond_the_limit_is_not_applied(top: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for number in range(2):
+        git(top, "commit", "--allow-empty", "-m", f"{number} {list(range(300))}")
+    git(top, "repack", "-adf")
+    (index,) = (top / ".git").glob("objects/pack/*.idx")
+    listed = [line.split() for line in git(top, "verify-pack", "-v", str(index)).splitlines()]
+    deltas = [words[0] for words in listed if words[1] == "commit" and len(words) == 7]
+    delta = next(name for name in deltas if int(git(top, "cat-file", "-s", name)) > 1000)
+    monkeypatch.setattr("daemon.apps.source.git.objects.OBJECT_BYTES_MAX", 1000)
+    with pytest.raises(ValueError, match="a delta is too deep or too large"):
+        read_object(top / ".git" / "objects", bytes.fromhex(delta))
+
+
+@pytest.mark.parametrize("suffix", ["idx", "pack"])
+@pytest.mark.parametrize("kept", [0, 5, 20, 60])
+def test_a_truncated_pack_leaves_the_flag_unknown(top: Path, suffix: str, kept: int) -> None:
+    git(top, "gc")
+    commit = git(top, "rev-parse", "HEAD")
+    (path,) = (top / ".git").glob(f"objects/pack/*.{suffix}")
+    path.chmod(0o600)
+    os.truncate(path, kept)
+    assert (found(top), describe_commit(top, commit)) == (Checkout(commit, None), {})
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("packed-refs", ""),
+        ("packed-refs", "damaged"),
+        ("HEAD", "ref: HEAD"),
+        ("HEAD", "ref: ../config"),
+        ("HEAD", "ref: "),
+    ],
+)
+def test_a_damaged_reference_names_no_commit(top: Path, name: str, text: str) -> None:
+    git(top, "pack-refs", "--all")
+    (top / ".git" / name).write_text(text)
+    assert found(top) is None

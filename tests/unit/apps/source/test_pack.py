@@ -75,6 +75,11 @@ PLACES = {
     "XDG config": {"../.config/git/config": '\ufeff[CORE] ExcludesFile="~/ru"\\\r\nles ; a comment\r\n'},
     "repository config": {".git/config": "[core]\nexcludesfile=../rules", "../.gitconfig": "[core]\nexcludesfile=x"},
     "include": {"../.gitconfig": "[include]\npath = more", "../more": EXCLUDES},
+    "include in capitals": {"../.gitconfig": "[Include]\nPath = more", "../more": EXCLUDES},
+    "repeated include": {
+        "../.gitconfig": "[include]\npath = more\n[core]\nexcludesFile = x\n[include]\npath = more",
+        "../more": EXCLUDES,
+    },
     "includeIf gitdir": {"../.gitconfig": '[includeIf "gitdir:~/repo/"]\npath = more', "../more": EXCLUDES},
     "includeIf onbranch": {"../.gitconfig": '[includeIf "onbranch:ma*"]\npath = more', "../more": EXCLUDES},
     "includeIf hasconfig": {
@@ -107,7 +112,15 @@ LINES = LINES.filter(lambda line: all(part[-1:] in ("", "/") for part in line.re
 
 @pytest.mark.parametrize(
     ("top", "below"),
-    [("*\n!*/\n!*.py", ""), ("d/**\n!d/a", ""), ("d/\n!d/a", "!a"), ("*.py\ne/", "!e/"), ("a\\ \n\\#a\n**/e/?", "/1")],
+    [
+        ("*\n!*/\n!*.py", ""),
+        ("d/**\n!d/a", ""),
+        ("d/\n!d/a", "!a"),
+        ("*.py\ne/", "!e/"),
+        ("a\\ \n\\#a\n**/e/?", "/1"),
+        ("***/a\nd/***/1", "\\"),
+        ("**\\/a\nd\\/1", "\\\\"),
+    ],
 )
 def test_negation_and_special_characters_work_as_in_git(top: str, below: str, repo: Path) -> None:
     write(repo, {".gitignore": top, "d/.gitignore": below}, *TREE)
@@ -143,7 +156,7 @@ def test_a_submodule_has_its_own_rules(repo: Path, tmp_path: Path) -> None:
 def test_tracked_files_are_packed_despite_a_rule_from_outside(option: str, object_format: str, tmp_path: Path) -> None:
     git(tmp_path, "init", f"--object-format={object_format}", "repo")
     repo = tmp_path / "repo"
-    tracked = ["lib/" + "long" * 50, *(f"lib/{number}" for number in range(200))]
+    tracked = ["lib/" + "long" * 50, "lib/z", *(f"lib/{number}" for number in range(200))]
     write(repo, {".git/info/exclude": "lib/"}, "lib/untracked", "lib/intended", *tracked)
     git(repo, "add", "--force", *tracked)
     git(repo, "update-index", option)

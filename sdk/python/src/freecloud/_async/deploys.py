@@ -22,11 +22,11 @@ from freecloud._runtime import async_run_blocking
 from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.container_manifest import container_keys
 from freecloud._shared.deploy_request import commit_fields
-from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database, stored_variables
+from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database
 from freecloud._shared.identity import with_project
 from freecloud._shared.manifest_file import asks_for_database, renamed, with_value
 from freecloud._shared.names import project_name
-from freecloud._shared.stored_settings import stored_settings
+from freecloud._shared.stored_settings import stored_settings, stored_variables
 from freecloud._shared.uploads import packed_source
 from freecloud.documents.apps import App, CheckedManifest, DeployLine
 from freecloud.documents.detection import Detection

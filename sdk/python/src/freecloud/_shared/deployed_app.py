@@ -8,19 +8,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from freecloud._shared.stored_settings import stored_settings
-
 if TYPE_CHECKING:
     from freecloud.documents.apps import App
 
 URL = "DATABASE_URL"
 _EXTERNAL = re.compile(r"(?!sqlite)[^/]*://(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))")
-
-
-def stored_variables(app: App | None) -> list[str]:
-    """Return the names of the variables that `apps set` gave an app."""
-    keys = (key for key, value in stored_settings(app).items() if value is not None)
-    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]
 
 
 def names_external_database(values: Mapping[str, str]) -> bool:

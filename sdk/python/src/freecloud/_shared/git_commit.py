@@ -7,13 +7,16 @@ import hashlib
 import os
 import re
 import stat
-import struct
-import zlib
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from freecloud._shared.git_objects import read_object
+from dulwich.index import commit_tree
+from dulwich.object_store import MemoryObjectStore
+from dulwich.objects import ObjectID
+from dulwich.refs import HEADREF, DiskRefsContainer, SymrefLoop
+
+from freecloud._shared.git_objects import DAMAGE, format_of, read_object
 from freecloud._shared.git_repository import (
     IndexEntry,
     Repository,
@@ -27,7 +30,6 @@ from freecloud._shared.git_repository import (
 from freecloud.errors import UsageError
 
 SUBMODULE = 0o160000
-REFERENCE_DEPTH_MAX = 5
 TEXT_BYTES_MAX = 16 << 20
 LINE_BYTES_MAX = 1000
 
@@ -56,7 +58,7 @@ def checkout_of(project: Path, uploaded: Iterable[Path]) -> Checkout | None:
         return Checkout(commit, True)
     try:
         return Checkout(commit, _has_changes(repository, settings, commit))
-    except (OSError, ValueError, IndexError, struct.error, zlib.error):
+    except DAMAGE:
         return Checkout(commit, None)
 
 
@@ -65,7 +67,7 @@ def describe_commit(project: Path, commit: str) -> dict[str, str]:
     try:
         repository = repository_around(project.resolve())
         content = repository and read_object(repository.common_dir / "objects", bytes.fromhex(commit))
-    except (UsageError, OSError, ValueError, IndexError, struct.error, zlib.error):
+    except (UsageError, *DAMAGE):
         return {}  # a release does not need them
     if not isinstance(content, bytes):
         return {}
@@ -76,15 +78,10 @@ def describe_commit(project: Path, commit: str) -> dict[str, str]:
 
 
 def _head(repository: Repository) -> str | None:
-    value = read(repository.git_dir / "HEAD").strip()
-    for _ in range(REFERENCE_DEPTH_MAX):
-        if not value.startswith(b"ref: "):
-            break
-        name = value.removeprefix(b"ref: ")
-        value = read(repository.common_dir / os.fsdecode(name)).strip()
-        if not value:
-            packed = (line.partition(b" ") for line in read(repository.common_dir / "packed-refs").splitlines())
-            value = next((commit for commit, _, reference in packed if reference == name), b"")
+    try:
+        value = DiskRefsContainer(repository.common_dir, repository.git_dir).follow(HEADREF)[1] or b""
+    except (SymrefLoop, StopIteration, *DAMAGE):  # dulwich raises StopIteration for an empty packed-refs
+        return None
     return value.decode() if re.fullmatch(rb"[0-9a-f]{40}|[0-9a-f]{64}", value) else None
 
 
@@ -99,8 +96,9 @@ def _has_changes(repository: Repository, settings: dict[str, str], commit: str) 
     content = read_object(repository.common_dir / "objects", bytes.fromhex(commit))
     if content is None:
         return None
-    tree = _tree_name([(entry.path.rstrip(b"/"), entry) for entry in entries], algorithm)
-    return not content.startswith(b"tree " + tree.hex().encode())
+    kind = format_of(bytes.fromhex(commit))
+    staged = [(entry.path.rstrip(b"/"), ObjectID(entry.name.hex().encode()), entry.mode) for entry in entries]
+    return not content.startswith(b"tree " + commit_tree(MemoryObjectStore(object_format=kind), staged, kind))
 
 
 def _is_changed(top: Path, entry: IndexEntry, algorithm: str, indexed_ns: int, has_modes: bool) -> bool:
@@ -111,7 +109,7 @@ def _is_changed(top: Path, entry: IndexEntry, algorithm: str, indexed_ns: int, h
         return True
     now = path.lstat()
     if stat.S_ISLNK(now.st_mode):
-        return _name(b"blob", os.fsencode(path.readlink()), algorithm) != entry.name
+        return _blob_name(os.fsencode(path.readlink()), algorithm) != entry.name
     if not stat.S_ISREG(now.st_mode) or (has_modes and (now.st_mode ^ entry.mode) & 0o100):
         return True
     if now.st_size & 0xFFFFFFFF == entry.size and now.st_mtime_ns == entry.modified_ns < indexed_ns:
@@ -121,22 +119,8 @@ def _is_changed(top: Path, entry: IndexEntry, algorithm: str, indexed_ns: int, h
             start = hashlib.new(algorithm, b"blob %d\0" % now.st_size, usedforsecurity=False)
             return hashlib.file_digest(file, lambda: start).digest() != entry.name
     content = path.read_bytes()
-    return all(_name(b"blob", each, algorithm) != entry.name for each in (content, content.replace(b"\r\n", b"\n")))
+    return all(_blob_name(each, algorithm) != entry.name for each in (content, content.replace(b"\r\n", b"\n")))
 
 
-def _tree_name(entries: list[tuple[bytes, IndexEntry]], algorithm: str) -> bytes:
-    """Return the name of the tree that a commit of these entries would have. The index is in the order of trees."""
-    children: dict[bytes, list[tuple[bytes, IndexEntry]]] = {}
-    for path, entry in entries:
-        first, _, rest = path.partition(b"/")
-        children.setdefault(first, []).append((rest, entry))
-    content = b""
-    for child, below in children.items():
-        rest, entry = below[0]
-        mode, name = (stat.S_IFDIR, _tree_name(below, algorithm)) if rest else (entry.mode, entry.name)
-        content += b"%o %s\0%s" % (mode, child, name)
-    return _name(b"tree", content, algorithm)
-
-
-def _name(kind: bytes, content: bytes, algorithm: str) -> bytes:
-    return hashlib.new(algorithm, b"%s %d\0%s" % (kind, len(content), content), usedforsecurity=False).digest()
+def _blob_name(content: bytes, algorithm: str) -> bytes:
+    return hashlib.new(algorithm, b"blob %d\0%s" % (len(content), content), usedforsecurity=False).digest()

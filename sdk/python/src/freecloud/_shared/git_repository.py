@@ -2,6 +2,7 @@
 """Read-only access to a git repository: its location, configuration and tracked paths.
 
 Git itself is never run. It may not be installed, and a repository's configuration can make it start other programs.
+dulwich reads some valid indexes and includes otherwise than git, so their readers are here.
 
 Source: gitrepository-layout(5), git-config(1), gitformat-index(5).
 """
@@ -208,7 +209,7 @@ def tracked_paths(repository: Repository, settings: dict[str, str]) -> set[bytes
     except (ValueError, IndexError, struct.error) as error:
         why = "it is damaged or has an unknown format"
         raise UsageError(f"cannot read the git index {index}", why=why, hint="check it with `git status`") from error
-    return {entry.path for entry in entries}
+    return {entry.path for entry in entries if entry.path}  # an entry that replaces a shared one has no path
 
 
 def parse_index(data: bytes, hash_bytes: int) -> tuple[list[IndexEntry], bytes]:

@@ -15,3 +15,9 @@ def stored_settings(app: App | None) -> dict[str, str | None]:
         return {}
     values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
     return {**dict.fromkeys(app.get("removed_settings", ())), **values}
+
+
+def stored_variables(app: App | None) -> list[str]:
+    """Return the names of the variables that `apps set` gave an app."""
+    keys = (key for key, value in stored_settings(app).items() if value is not None)
+    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]

@@ -32,6 +32,7 @@ from scheduler.bundles.retention import COPIES, needed_bundles, source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.guarded_apps import settings_after_rollback
 from scheduler.manifest.app_secrets import with_pending_secrets
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import (
     Installed,
@@ -140,7 +141,7 @@ class Scheduler:
             UnavailableError: This node is part-time, and no always-on node took the source.
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
-        draft = await self.draft(wanted, deadline=deadline) if isinstance(wanted, str) else wanted
+        draft = await self.draft(AppYaml(wanted), deadline=deadline) if isinstance(wanted, str) else wanted
         manifest = replace(draft.manifest, packages=replace(draft.manifest.packages, lock_id=lock_id))
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
         self.check(manifest)
@@ -177,28 +178,28 @@ class Scheduler:
             )
         return self._me, *others
 
-    async def draft(self, manifest_text: str, unedited: str | None = None, *, deadline: float | None) -> Draft:
+    async def draft(self, file: AppYaml, unedited: AppYaml | None = None, *, deadline: float | None) -> Draft:
         """Combine an app.yaml with the app's stored settings. Without a deadline, they may be out of date."""
         from scheduler.manifest.drafts import draft_deploy
 
-        name = parse_manifest(manifest_text).name
+        name = file.manifest.name
         if deadline is not None:
             await self._ledger.read_barrier(deadline=deadline)
         kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
         app = self._ledger.state.apps.get(name)
         has_run = app is not None and (app.state is not ReleaseState.FAILED or bool(app.previous_stable))
-        return self._pinned(draft_deploy(manifest_text, self._current(name), unedited, kept=kept, has_run=has_run))
+        return self._pinned(draft_deploy(file, self._current(name), unedited, kept=kept, has_run=has_run))
 
     async def draft_installed(
-        self, manifest_text: str, installed: Installed, values: Mapping[str, str], *, deadline: float
+        self, file: AppYaml, installed: Installed, values: Mapping[str, str], *, deadline: float
     ) -> Draft:
         """Draft a release of an app from the catalog; see `draft_installed`."""
         from scheduler.manifest.drafts import draft_installed
 
         await self._ledger.read_barrier(deadline=deadline)
-        name = parse_manifest(manifest_text).name
+        name = file.manifest.name
         kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
-        return self._pinned(draft_installed(manifest_text, self._current(name), installed, values, kept=kept))
+        return self._pinned(draft_installed(file, self._current(name), installed, values, kept=kept))
 
     async def draft_change(
         self, app: str, values: Mapping[str, str], unset: Sequence[str], remove: Sequence[str] = (), *, deadline: float
@@ -499,7 +500,7 @@ class Scheduler:
                 origin = replace(manifest.origin, replaces=app.current, replicas_before=app.replicas)
                 manifest = replace(manifest, origin=origin)
             encoded = encode_manifest(manifest)
-            release = Release(name, number, bundle, size, encoded, draft.written, self._now_ms(), holders)
+            release = Release(name, number, bundle, size, encoded, draft.written.text, self._now_ms(), holders)
             replicas = replicas_at_first(app, manifest, before)
             entry: Entry = PutRelease(release, replicas)
             if base is not None:

@@ -19,6 +19,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from scheduler.images.manifest import check_digest
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import Commit, Installed, Origin
 
 if TYPE_CHECKING:
@@ -31,10 +32,10 @@ COMMIT_CHARACTERS_MAX = 200
 class Deployment:
     """A request to deploy one app."""
 
-    manifest: str  # the text of its app.yaml
+    manifest: AppYaml
     bundle: str | None = None  # its source, on this node; a container may need none
     images: Sequence[str] = ()  # digests of stored images, which replace a pull or a build
-    unedited: str | None = None  # see `draft_deploy`
+    unedited: AppYaml | None = None  # see `draft_deploy`
     origin: Origin = field(default_factory=Origin)
     refresh: bool = False  # choose its packages again
     commit: Commit = field(default_factory=Commit)
@@ -55,7 +56,7 @@ def described_commit(author: str, subject: str, repository: str = "") -> Commit:
 
 def with_main_app(services: AppComponents, principal: Principal, deployment: Deployment) -> Deployment:
     """Return the deployment of the main app in place of that of a Procfile's further process."""
-    if "# process " not in deployment.manifest:
+    if "# process " not in deployment.manifest.text:
         return deployment
     from daemon.deploys.processes.joining import main_deploy
 
@@ -94,8 +95,8 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
     if (installed := deployment.installed) is None:
         draft = await services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
     else:
-        text, settings = deployment.manifest, deployment.settings
-        draft = await services.scheduler.draft_installed(text, installed, settings, deadline=deadline)
+        file, settings = deployment.manifest, deployment.settings
+        draft = await services.scheduler.draft_installed(file, installed, settings, deadline=deadline)
     if draft.manifest.container is None and deployment.bundle is None:
         raise UsageError("required field 'bundle' is missing")
     if draft.manifest.container is None and deployment.images:

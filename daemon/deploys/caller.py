@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from daemon.web.auth import Principal, granted
 from mesh.dataclass import dataclass
 from mesh.errors import RefusedError
-from scheduler.service import parse_manifest
+from scheduler.manifest.app_yaml import AppYaml
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,10 +31,10 @@ def for_app(name: str, app: str) -> Principal:
     return Principal(name, granted(("deploy",)), app=app)
 
 
-def require_own_manifest(principal: Principal, text: str) -> None:
+def require_own_manifest(principal: Principal, file: AppYaml) -> None:
     """Refuse another app's manifest before it is combined with that app's settings, which an error could name."""
     if principal.app:
-        require_own_app(principal, parse_manifest(text).name)
+        require_own_app(principal, file.manifest.name)
 
 
 def require_own_app(principal: Principal, name: str) -> None:

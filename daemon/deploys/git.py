@@ -26,6 +26,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, RefusedError, UsageError
 from mesh.job import Jobs
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import Origin
 
 
@@ -116,7 +117,8 @@ async def _deploy(
 def _deployment(source: GitSource, commit: str, prepared: Prepared) -> Deployment:
     described = described_commit(prepared.author, prepared.subject, parse_remote(source.url).url)
     origin = Origin(commit, is_dirty=False)
-    return Deployment(prepared.manifest, prepared.bundle, unedited=prepared.unedited, origin=origin, commit=described)
+    unedited = None if prepared.unedited is None else AppYaml(prepared.unedited)
+    return Deployment(AppYaml(prepared.manifest), prepared.bundle, unedited=unedited, origin=origin, commit=described)
 
 
 async def _follow(

@@ -15,23 +15,24 @@ from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
 from daemon.web.auth import Principal
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.servers import SERVERS
 
 
 async def plan_deploy(
     services: AppComponents,
     principal: Principal,
-    text: str,
-    unedited: str | None = None,
+    file: AppYaml,
+    unedited: AppYaml | None = None,
     dockerfile_text: str | None = None,
 ) -> Plan:
     """Describe what a deploy of this manifest would do, or refuse it as the deploy would."""
-    deployment = with_main_app(services, principal, Deployment(text, unedited=unedited))
-    text, unedited = deployment.manifest, deployment.unedited
-    require_own_manifest(principal, text)
+    deployment = with_main_app(services, principal, Deployment(file, unedited=unedited))
+    file, unedited = deployment.manifest, deployment.unedited
+    require_own_manifest(principal, file)
     deadline = change_deadline(services)
     barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
-    draft = await services.scheduler.draft(text, unedited, deadline=barrier)
+    draft = await services.scheduler.draft(file, unedited, deadline=barrier)
     await check_draft(services, principal, draft)
     changes = change_documents(services.ledger.state, draft.base, draft.manifest, principal)
     steps: list[Step] = []

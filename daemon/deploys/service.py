@@ -29,7 +29,7 @@ class DeployService:
 
     Each method checks its request, and raises a mistake before anything has changed. It then returns a running job:
 
-        job = await deploys.deploy_app(Caller(OWNER), Deployment("name: cache\\nimage: valkey/valkey\\n"))
+        job = await deploys.deploy_app(Caller(OWNER), Deployment(AppYaml("name: cache\\nimage: valkey/valkey\\n")))
         last_line = await job.result()
     """
 

@@ -15,8 +15,9 @@ from dataclasses import replace
 from consensus.ledger.records import Release
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.findings import with_earlier_findings
-from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
+from scheduler.manifest.flat_yaml import check_key, unflatten
 from scheduler.manifest.image_volumes import with_inherited
 from scheduler.manifest.manifest import DETECTED, Installed, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -45,16 +46,16 @@ class Draft:
 
     manifest: Manifest
     text: str  # of `manifest`, with the stored settings applied
-    written: str  # the app.yaml alone, which the release stores
+    written: AppYaml  # the app.yaml alone, which the release stores
     base: Release | None  # the app's current release; the draft is valid only as its successor
     notices: tuple[str, ...] = ()
     joining: Joining | None = None
 
 
 def draft_deploy(
-    text: str, base: Release | None, unedited: str | None = None, *, kept: Kept = None, has_run: bool = True
+    file: AppYaml, base: Release | None, unedited: AppYaml | None = None, *, kept: Kept = None, has_run: bool = True
 ) -> Draft:
-    """Draft a deploy. If `unedited` is given, the differences between it and `text` become stored settings.
+    """Draft a deploy. If `unedited` is given, the differences between it and `file` become stored settings.
 
     Args:
         has_run: Whether the app has ever run. If so, a detected manifest keeps its data and secrets.
@@ -63,32 +64,30 @@ def draft_deploy(
         ManifestError: The text is invalid.
         UsageError: It contradicts a stored setting, or cannot keep the app's data.
     """
-    if base is not None and has_run and DETECTED.search(text):
-        draft = _draft_redeploy(text, base, unedited, _stored_in(base, kept))
+    if base is not None and has_run and DETECTED.search(file.text):
+        draft = _draft_redeploy(file, base, unedited, _stored_in(base, kept))
     else:
-        draft = _draft_deploy(text, base, unedited, _stored_in(base, kept))
+        draft = _draft_deploy(file, base, unedited, _stored_in(base, kept))
     if base is None or (installed := decode_manifest(base.manifest).installation) is None:
         return draft
     notice = f"this replaces {installed.title} from the catalog, so `freecloud catalog` no longer manages {base.app}"
     return replace(draft, notices=(*draft.notices, notice))
 
 
-def _draft_redeploy(text: str, base: Release, unedited: str | None, inherited: Stored) -> Draft:
+def _draft_redeploy(file: AppYaml, base: Release, unedited: AppYaml | None, inherited: Stored) -> Draft:
     """Draft the deploy of a detected manifest, with the database, the volumes and the secrets of `base`."""
-    detected = parse(text)
-    typed = {} if unedited is None else differences(unedited, text)
-    carried = carried_settings(detected, flatten(text), base, {**inherited, **typed})
+    typed = {} if unedited is None else differences(unedited, file)
+    name, carried = file.manifest.name, carried_settings(file, base, {**inherited, **typed})
+    keys = ", ".join(carried)
     if carried:
-        keys = ", ".join(carried)
-        text = with_settings(detected.name, text, carried)
-        unedited = with_settings(detected.name, unedited, carried) if typed and unedited is not None else None
-        try:
-            parse(text)
-        except ManifestError as error:
-            what = f"the detected settings cannot keep these of {base.app}: {keys}"
-            hint = f"deploy with an app.yaml, or first remove them with `freecloud apps unset {base.app} KEY`"
-            raise UsageError(what, why=error.what, hint=hint, code="app.settings") from error
-    draft = _draft_deploy(text, base, unedited, inherited)
+        file = with_settings(name, file, carried)
+        unedited = with_settings(name, unedited, carried) if typed and unedited is not None else None
+    try:
+        draft = _draft_deploy(file, base, unedited, inherited)
+    except ManifestError as error:  # the text was valid without the carried settings
+        what = f"the detected settings cannot keep these of {name}: {keys}"
+        hint = f"deploy with an app.yaml, or first remove them with `freecloud apps unset {name} KEY`"
+        raise UsageError(what, why=error.what, hint=hint, code="app.settings") from error
     if "volumes" not in typed:
         check_volumes_kept(draft.manifest, base)
     if not carried:
@@ -96,14 +95,14 @@ def _draft_redeploy(text: str, base: Release, unedited: str | None, inherited: S
     return replace(draft, notices=(*draft.notices, f"keeping from release {base.number}: {keys}"))
 
 
-def _draft_deploy(text: str, base: Release | None, unedited: str | None, inherited: Stored) -> Draft:
-    manifest = parse(text)
-    typed = {} if unedited is None else differences(unedited, text)
+def _draft_deploy(file: AppYaml, base: Release | None, unedited: AppYaml | None, inherited: Stored) -> Draft:
+    manifest, text = file.manifest, file.text
+    typed = {} if unedited is None else differences(unedited, file)
     if not inherited and not typed:
-        return Draft(_with_inherited(_with_origins(manifest, text, {}), base), text, text, base)
-    written = unedited if typed and unedited is not None else text
-    flat = flatten(written)
-    named = () if DETECTED.search(written) else flat
+        return Draft(_with_inherited(_with_origins(manifest, text, {}), base), text, file, base)
+    written = unedited if typed and unedited is not None else file
+    flat = written.settings
+    named = () if DETECTED.search(written.text) else flat
     dropped = [key for key in inherited if key in named and key not in typed]
     kept = {
         key: value
@@ -111,35 +110,35 @@ def _draft_deploy(text: str, base: Release | None, unedited: str | None, inherit
         if key not in named and key not in typed and (value is not None or key in flat)
     }
     try:
-        draft = _draft(manifest.name, written, flat, kept | typed, base)
+        draft = _draft(manifest.name, written, kept | typed, base)
     except ManifestError as error:
-        raise _contradiction(manifest.name, flat | typed, kept, error) from error
+        raise _contradiction(manifest.name, {**flat, **typed}, kept, error) from error
     notices = [f"app.yaml replaces the stored settings {', '.join(dropped)}"] if dropped else []
     notices += [f"keeping the stored values of {', '.join(kept)}"] if kept else []
     return replace(draft, notices=tuple(notices))
 
 
 def draft_process(
-    text: str, base: Release | None, main_app: str, edits: Mapping[str, str | None], *, kept: Kept = None
+    file: AppYaml, base: Release | None, main_app: str, edits: Mapping[str, str | None], *, kept: Kept = None
 ) -> Draft:
     """Draft the release of a process from the text that its main app gives it. The edits become stored settings."""
-    edited = _combined(parse(text).name, flatten(text), dict(edits)) if edits else text
-    draft = _draft_deploy(edited, base, text, _stored_in(base, kept))
-    return replace(draft, manifest=replace(draft.manifest, main_app=main_app), written=text)
+    edited = AppYaml(_combined(file.manifest.name, file.settings, dict(edits))) if edits else file
+    draft = _draft_deploy(edited, base, file, _stored_in(base, kept))
+    return replace(draft, manifest=replace(draft.manifest, main_app=main_app), written=file)
 
 
 def draft_installed(
-    text: str, base: Release | None, installed: Installed, values: Mapping[str, str], *, kept: Kept = None
+    file: AppYaml, base: Release | None, installed: Installed, values: Mapping[str, str], *, kept: Kept = None
 ) -> Draft:
     """Draft the release of a catalog entry. The stored settings, and these new ones, override its app.yaml.
 
     Raises:
         UsageError: The text contradicts a stored setting.
     """
-    name, flat = parse(text).name, flatten(text)
+    name, flat = file.manifest.name, file.settings
     stored = {key: value for key, value in _stored_in(base, kept).items() if value is not None or key in flat}
     try:
-        draft = _draft(name, text, flat, {**stored, **values}, base)
+        draft = _draft(name, file, {**stored, **values}, base)
     except ManifestError as error:
         if not stored:
             raise UsageError(error.what, why=error.why, hint=error.hint, code=error.stable_code) from error
@@ -158,7 +157,8 @@ def draft_change(
         UsageError: A key or a value is invalid.
         MissingError: A key to unset is not set.
     """
-    flat, stored = flatten(base.manifest_text), _stored_in(base, kept)
+    written = AppYaml(base.manifest_text)
+    flat, stored = written.settings, _stored_in(base, kept)
     removed = [key for wanted in dict.fromkeys(unset) for key in _matching(base.app, wanted, flat, stored)]
     restored = [key for key in removed if stored.get(key) is not None]
     stored = {key: value for key, value in (stored | dict.fromkeys(removed)).items() if key not in restored}
@@ -173,7 +173,7 @@ def draft_change(
         if key in removed:
             raise UsageError(f"{key} cannot be both set and unset")
     try:
-        draft = _draft(base.app, base.manifest_text, flat, {**stored, **values}, base)
+        draft = _draft(base.app, written, {**stored, **values}, base)
     except ManifestError as error:
         hint = error.hint
         if "replicas and autoscale" in error.what:
@@ -194,11 +194,11 @@ def draft_change(
     return replace(draft, manifest=manifest, notices=tuple(notices))
 
 
-def _draft(name: str, written: str, flat: Mapping[str, str], stored: Stored, base: Release | None) -> Draft:
-    text = _combined(name, flat, stored)
+def _draft(name: str, written: AppYaml, stored: Stored, base: Release | None) -> Draft:
+    text = _combined(name, written.settings, stored)
     # The app keeps its number of replicas, and a stored number would undo `apps scale` at every deploy.
     lasting = sorted((key, value) for key, value in stored.items() if key != "replicas" or value is None)
-    manifest = _with_origins(replace(parse(text), stored=tuple(lasting)), written, stored)
+    manifest = _with_origins(replace(parse(text), stored=tuple(lasting)), written.text, stored)
     return Draft(_with_inherited(manifest, base), text, written, base)
 
 
@@ -239,14 +239,14 @@ def _stored_in(release: Release | None, kept: Kept) -> Stored:
     return {} if release is None else {**dict(decode_manifest(release.manifest).stored), **(kept or {})}
 
 
-def differences(unedited: str, text: str) -> Stored:
+def differences(unedited: AppYaml, edited: AppYaml) -> Stored:
     """Return the settings that a user has edited in a manifest."""
     try:
-        old = flatten(unedited)
+        old = unedited.settings
     except ManifestError:
         return {}  # the edits repaired the file, so the edited text takes its place
-    new = flatten(text)
-    return {key: new.get(key) for key in old | new if old.get(key) != new.get(key)}
+    new = edited.settings
+    return {key: new.get(key) for key in {**old, **new} if old.get(key) != new.get(key)}
 
 
 def _matching(app: str, wanted: str, flat: Mapping[str, str], stored: Stored) -> list[str]:

@@ -49,7 +49,12 @@ def flatten(text: str) -> dict[str, str]:
     Raises:
         ManifestError: The text does not have the structure of a manifest.
     """
-    top, flat = Section(read_tree(text), "", KEYS), {}
+    return flat_keys(read_tree(text))
+
+
+def flat_keys(tree: Node) -> dict[str, str]:
+    """Do the work of `flatten` for a manifest whose YAML has been read."""
+    top, flat = Section(tree, "", KEYS), {}
     for key in (key for key in KEYS if top.has(key) and key not in FIXED):
         node = top.node_of(key)
         if key in SECTIONS:

@@ -86,6 +86,12 @@ def parse(text: str) -> Manifest:
     Raises:
         ManifestError: With the line and the column of the first mistake.
     """
+    check_size(text)
+    return manifest_of(read_tree(text))
+
+
+def check_size(text: str) -> None:
+    """Raise ManifestError if a text is too large for an app.yaml."""
     size = len(text.encode("utf-8", "surrogatepass"))
     if size > TEXT_BYTES_MAX:
         raise ManifestError(
@@ -94,10 +100,10 @@ def parse(text: str) -> Manifest:
             column=1,
             why=f"the limit is {TEXT_BYTES_MAX >> 10} KiB",
         )
-    return _read(read_tree(text))
 
 
-def _read(tree: Node) -> Manifest:
+def manifest_of(tree: Node) -> Manifest:
+    """Validate the YAML of an app.yaml."""
     top = Section(tree, "", KEYS)
     exclusive = top.flag("exclusive", False)
     untrusted, hosted = _untrusted(top, exclusive)
@@ -166,7 +172,7 @@ def _completed(top: Section, manifest: Manifest) -> Manifest:
     manifest = with_network(top, manifest)
     check_published(top, manifest)
     manifest = with_listening(top, manifest)
-    manifest = with_processes(top, manifest, _read) if top.has("processes") else manifest
+    manifest = with_processes(top, manifest, manifest_of) if top.has("processes") else manifest
     return with_servers(top, manifest)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 
 from consensus.ledger.records import Release
 from mesh.errors import UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.servers import SERVERS
@@ -19,15 +20,13 @@ _URL = "env.DATABASE_URL"
 _SERVER_URL = re.compile(r"(?!sqlite|file)[\w+]+://")
 
 
-def carried_settings(
-    detected: Manifest, flat: Mapping[str, str], base: Release, stored: Collection[str]
-) -> dict[str, str]:
+def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> dict[str, str]:
     """Return the settings of the running release that replace or complete those of a detected manifest.
 
     Args:
-        flat: The settings of the detected manifest.
         stored: The keys of the stored settings, which override both.
     """
+    detected, flat = file.manifest, file.settings
     before, written = decode_manifest(base.manifest), flatten(base.manifest_text)
     carried = {key: written[key] for key in DATA_KEYS if key in written}
     if carried.keys() & SERVERS.keys():
@@ -46,10 +45,10 @@ def carried_settings(
     return {key: value for key, value in carried.items() if key not in stored and value != flat.get(key)}
 
 
-def with_settings(name: str, text: str, settings: Mapping[str, str]) -> str:
+def with_settings(name: str, file: AppYaml, settings: Mapping[str, str]) -> AppYaml:
     """Write a detected manifest with other settings. Its comments stay, because some instruct the node."""
-    comments = "".join(f"{line}\n" for line in text.split("\n") if line.startswith("#"))
-    return unflatten(name, {**flatten(text), **settings}) + comments
+    comments = "".join(f"{line}\n" for line in file.text.split("\n") if line.startswith("#"))
+    return AppYaml(unflatten(name, {**file.settings, **settings}) + comments)
 
 
 def check_volumes_kept(manifest: Manifest, base: Release) -> None:

@@ -16,6 +16,7 @@ from daemon.deploys.catalog.remains import refuse_remains
 from daemon.deploys.catalog.urls import free_port, url_note, working_urls
 from mesh.added_fields import level_of
 from mesh.errors import ConflictError, UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_change, draft_deploy, draft_installed
 from scheduler.manifest.manifest import AppKind, encode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -33,7 +34,7 @@ def entry_of(description=HEAD, app=APP, **others):
 
 
 def release_of(draft):
-    return Release("shop", 1, "bundle", 1, encode_manifest(draft.manifest), draft.written, 0, ())
+    return Release("shop", 1, "bundle", 1, encode_manifest(draft.manifest), draft.written.text, 0, ())
 
 
 @pytest.mark.parametrize("name", [each.name for each in sorted(FOLDER.glob("*"))])
@@ -125,7 +126,7 @@ def test_the_remains_of_an_installation_name_the_way_out():
     mesh, record = Mesh(), entry_of().record
 
     def release(app):
-        draft = draft_installed(f"name: {app}\ncommand: run", None, record, {})
+        draft = draft_installed(AppYaml(f"name: {app}\ncommand: run"), None, record, {})
         mesh.say(PutRelease(replace(release_of(draft), app=app), 1))
 
     refuse_remains(mesh.state, "shop")
@@ -181,24 +182,24 @@ def test_an_error_does_not_quote_a_secret_answer():
 
 @pytest.mark.parametrize("text", ["x\npublic: true", '"}\ncommand: other', "[a, b]", "{a: b}", "null", "*a", " a "])
 def test_an_answer_stays_the_value_of_its_variable(text):
-    manifest = draft_installed(APP, None, entry_of().record, {"env.MODE": text}).manifest
+    manifest = draft_installed(AppYaml(APP), None, entry_of().record, {"env.MODE": text}).manifest
     assert manifest == replace(parse(APP), env=(("MODE", text),))
 
 
 def test_the_owners_settings_outlast_an_update_until_a_deploy_takes_the_app_over():
     record = entry_of().record
-    first = draft_installed(APP, None, record, {})
+    first = draft_installed(AppYaml(APP), None, record, {})
     changed = draft_change(release_of(first), {"env.MODE": "mine"}, ())
     assert (changed.manifest.installation, changed.notices, level_of(changed.manifest)) == (record, (), 30)
-    updated = draft_installed(APP.replace("MODE: a", "MODE: b, NEW: c"), release_of(changed), record, {})
+    updated = draft_installed(AppYaml(APP.replace("MODE: a", "MODE: b, NEW: c")), release_of(changed), record, {})
     assert dict(updated.manifest.env) == {"MODE": "mine", "NEW": "c"}
-    plain = draft_deploy(APP, release_of(updated))
+    plain = draft_deploy(AppYaml(APP), release_of(updated))
     assert plain.manifest.installation is None
     assert "no longer manages shop" in plain.notices[-1]
 
 
 def test_only_the_owners_deadline_makes_a_crashing_program_wait_for_it():
-    draft = draft_installed(APP + "rollout: {deadline: 5m}", None, entry_of().record, {})
+    draft = draft_installed(AppYaml(APP + "rollout: {deadline: 5m}"), None, entry_of().record, {})
     assert draft.manifest.fails_fast
     assert not draft_change(release_of(draft), {"rollout.deadline": "9m"}, ()).manifest.fails_fast
 

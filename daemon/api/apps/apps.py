@@ -44,6 +44,7 @@ from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema
 from mesh.errors import FreecloudError
 from scheduler.distances import describe_distances
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
@@ -122,7 +123,8 @@ async def check_manifest(call: Call) -> CheckedManifest:
 async def plan_app(call: Call) -> Plan:
     wanted = await json_of(call, PLAN)
     unedited, dockerfile_text = wanted.get("unedited_manifest"), wanted.get("dockerfile_text")
-    return await plan_deploy(call.services, call.principal, wanted["manifest"], unedited, dockerfile_text)
+    before_edits = None if unedited is None else AppYaml(unedited)
+    return await plan_deploy(call.services, call.principal, AppYaml(wanted["manifest"]), before_edits, dockerfile_text)
 
 
 async def take_bundle(call: Call) -> Bundle:

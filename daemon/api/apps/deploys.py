@@ -18,6 +18,7 @@ from daemon.documents.system import Jobs
 from daemon.web.answers import LINES, Lines
 from daemon.web.validation import schema, strings_of
 from mesh.errors import UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import Origin
 
 DEPLOY = schema(
@@ -51,9 +52,10 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     if not re.fullmatch(r"([0-9a-f]{7,64})?", origin.commit):
         raise UsageError("field 'commit' must be a git commit id", why="it has 7 to 64 lowercase hexadecimal digits")
     images, refresh = wanted.get("images") or (), bool(wanted.get("refresh_packages"))
-    unedited = wanted.get("unedited_manifest")
+    file, before_edits = AppYaml(wanted["manifest"]), wanted.get("unedited_manifest")
+    unedited = None if before_edits is None else AppYaml(before_edits)
     commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
-    deployment = Deployment(wanted["manifest"], wanted.get("bundle"), images, unedited, origin, refresh, commit)
+    deployment = Deployment(file, wanted.get("bundle"), images, unedited, origin, refresh, commit)
     deployment = replace(deployment, front_page=front_page_in(wanted))
     return JobProgress(call, await call.services.deploys.deploy_app(caller_of(call), deployment))
 

@@ -22,8 +22,8 @@ from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secre
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.web.validation import schema, strings_of
 from mesh.errors import MissingError, UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import Manifest, decode_manifest
-from scheduler.service import parse_manifest
 
 SET = schema(("value",), value="string")
 SET_FOR_APP = schema(("values",), values="object", manifest="string", pending="boolean", dry_run="boolean")
@@ -130,10 +130,11 @@ def check_names(names: Iterable[str]) -> None:
 
 async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
     """Parse a manifest, and apply the stored settings of its app if there are any."""
-    require_own_manifest(call.principal, text)
-    manifest, scheduler = parse_manifest(text), call.services.scheduler
+    file = AppYaml(text)
+    require_own_manifest(call.principal, file)
+    manifest, scheduler = file.manifest, call.services.scheduler
     if manifest.name in call.services.ledger.state.apps and scheduler.manifest_of(manifest.name).stored:
-        return (await scheduler.draft(text, deadline=None)).manifest
+        return (await scheduler.draft(file, deadline=None)).manifest
     return manifest
 
 

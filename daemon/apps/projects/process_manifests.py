@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from consensus.ledger.records import Release
 from scheduler.manifest import container
 from scheduler.manifest.app_secrets import is_batch
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import DETECTED, AppKind, Manifest, decode_manifest, process_app
 
@@ -21,7 +22,7 @@ INHERITED = frozenset((
 _DETECTION_COMMENT = re.compile(r"^# (?:detection rules [0-9]+|detected in project \w+)$", re.MULTILINE)
 
 
-def process_texts(main: Manifest, written: str) -> dict[str, str]:
+def process_files(main: Manifest, written: AppYaml) -> dict[str, AppYaml]:
     """Return the app.yaml of each process, by its app.
 
     Args:
@@ -29,7 +30,7 @@ def process_texts(main: Manifest, written: str) -> dict[str, str]:
     """
     if not main.processes:
         return {}
-    settings = {**flatten(written), **dict(main.stored)}
+    settings = {**written.settings, **dict(main.stored)}
     shared = {key: value for key, value in settings.items() if value is not None and key.split(".")[0] in INHERITED}
     if main.database_app and not main.engine:
         shared["database"] = main.database_app
@@ -37,13 +38,13 @@ def process_texts(main: Manifest, written: str) -> dict[str, str]:
     if main.node:
         shared |= {key: value for key, value in settings.items() if key == "folders" and value} | {"node": main.node}
     # With these comments, the stored settings of a process outlast deploys as those of a detected main app do.
-    comments = "".join(f"{line}\n" for line in _DETECTION_COMMENT.findall(written))
-    texts = {}
+    comments = "".join(f"{line}\n" for line in _DETECTION_COMMENT.findall(written.text))
+    files = {}
     for name, value in main.processes:
         own = flatten(value if value.startswith("{") else f"command: {value}")
         app = process_app(main.name, name)
-        texts[app] = unflatten(app, {"kind": "worker", **shared, **own}) + comments
-    return texts
+        files[app] = AppYaml(unflatten(app, {"kind": "worker", **shared, **own}) + comments)
+    return files
 
 
 def matches(release: Release, main: Release) -> bool:
@@ -53,7 +54,8 @@ def matches(release: Release, main: Release) -> bool:
         (own.main_app, release.bundle) == (main.app, main.bundle)
         and image_digests(own) == image_digests(wanted)
         and (not wanted.packages or not own.packages or own.packages.lock_id == wanted.packages.lock_id)
-        and release.manifest_text == process_texts(wanted, main.manifest_text).get(release.app)
+        and (file := process_files(wanted, AppYaml(main.manifest_text)).get(release.app)) is not None
+        and release.manifest_text == file.text
     )
 
 

@@ -23,6 +23,7 @@ from daemon.documents.catalog import CatalogLine
 from daemon.documents.projects import ServiceState
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from mesh.rpc.failures import sole_error
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import Origin
 from scheduler.manifest.settings import VARIABLE
 
@@ -65,7 +66,7 @@ class InstallationReleases:
         settings |= {"folders": json.dumps(folders, ensure_ascii=False)} if folders else {}
         self.deployments = {
             app: Deployment(
-                text,
+                AppYaml(text),
                 bundle,
                 origin=Origin(accepted_at=services.ledger.state.applied),
                 guard=partial(self._require_own, app),

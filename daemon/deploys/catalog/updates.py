@@ -117,7 +117,7 @@ def _changes(services: AppComponents, caller: Caller, app: str, draft: Draft) ->
     if draft.base is None:
         return [f"{app} is a new app"]
     changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
-    before, after = flatten(draft.base.manifest_text), flatten(draft.written)
+    before, after = flatten(draft.base.manifest_text), draft.written.settings
     hidden = [key for key, _ in draft.manifest.stored if key in after and before.get(key) != after[key]]
     return [f"{app}: {each['text']}" for each in changes] + [
         f"{app}: the entry changes {key}, but your setting wins; `freecloud apps unset {app} {key}` removes it"

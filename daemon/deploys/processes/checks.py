@@ -7,7 +7,7 @@ from dataclasses import field, replace
 
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects.members import all_projects
-from daemon.apps.projects.process_manifests import is_related, process_texts
+from daemon.apps.projects.process_manifests import is_related, process_files
 from daemon.apps.projects.processes import current_release, listed_apps, main_app_of, process_apps, releases_of
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
@@ -18,6 +18,7 @@ from daemon.web.auth import Principal, granted
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ManifestError, UsageError
 from scheduler.ingress.guarded_apps import settings_after_rollback
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft, draft_process
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 
@@ -46,12 +47,12 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
         why, hint = "its stored settings have `processes`", f"run `freecloud apps unset {main.name} processes`"
         raise ConflictError(f"cannot add {draft.joining.app} to {main.name}", why=why, hint=hint)
     known = {} if draft.base is None else listed_apps(decode_manifest(draft.base.manifest))
-    for app, text in process_texts(main, draft.written).items():
+    for app, file in process_files(main, draft.written).items():
         if app not in state.apps and (principal.app or (main.origin.is_change and app in known)):
             checked.notices.append(f"{app} was removed; it comes back when the owner deploys {main.name}")
             continue
         edits = draft.joining.edits if draft.joining is not None and draft.joining.app == app else {}
-        checked.drafts[app] = process = await checked_draft(services, main, app, text, edits)
+        checked.drafts[app] = process = await checked_draft(services, main, app, file, edits)
         if app not in state.apps:
             checked.new.append(app)
         elif main_app_of(state, app) != main.name:
@@ -100,13 +101,13 @@ def _check_adoption(services: AppComponents, principal: Principal, draft: Draft,
 
 
 async def checked_draft(
-    services: AppComponents, main: Manifest, app: str, text: str, edits: Mapping[str, str | None]
+    services: AppComponents, main: Manifest, app: str, file: AppYaml, edits: Mapping[str, str | None]
 ) -> Draft:
     """Draft the next release of one process, with the stored settings of its app."""
     state = services.ledger.state
     try:
         base = current_release(state, app) if app in state.apps else None
-        draft = draft_process(text, base, main.name, edits, kept=settings_after_rollback(state, app, is_deploy=True))
+        draft = draft_process(file, base, main.name, edits, kept=settings_after_rollback(state, app, is_deploy=True))
     except ManifestError as error:  # the user has no file with these lines
         what = f"the settings of the process {app} contradict those of {main.name}"
         raise UsageError(what, why=error.what, hint=error.hint, code=error.stable_code) from error

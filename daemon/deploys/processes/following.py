@@ -8,7 +8,7 @@ from dataclasses import field, replace
 import trio
 
 from consensus.ledger.records import Release, ReleaseState
-from daemon.apps.projects.process_manifests import image_digests, is_up_to_date, matches, process_texts
+from daemon.apps.projects.process_manifests import image_digests, is_up_to_date, matches, process_files
 from daemon.apps.projects.processes import current_release, listed_apps, main_app_of, process_apps, releases_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
@@ -25,6 +25,7 @@ from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, NoQuorumError, OutcomeUnknown
 from mesh.rpc.failures import sole_error
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.manifest import decode_manifest
 
@@ -71,11 +72,11 @@ class Following:
     async def run(self) -> Followed:
         services, main, result = self._services, self._release.app, self._result
         await app_secrets_of(services).promote(main, deadline=change_deadline(services))
-        texts = process_texts(self._manifest, self._release.manifest_text)
-        for app, text in texts.items():
+        files = process_files(self._manifest, AppYaml(self._release.manifest_text))
+        for app, file in files.items():
             if not self._is_current():
                 return result  # the record stays for the release that has replaced this one
-            if (line := await self._try(app, text)) is None:
+            if (line := await self._try(app, file)) is None:
                 continue
             if line["outcome"] in SUCCESSES:
                 result.lines[app] = line
@@ -85,7 +86,7 @@ class Following:
                 await self._undo()
                 return result
         for app in process_apps(services.ledger.state, main):
-            if app not in texts and self._is_current():
+            if app not in files and self._is_current():
                 await self._retire(app)
         await services.ledger.read_barrier(deadline=change_deadline(services))
         if self._is_current():
@@ -102,7 +103,7 @@ class Following:
             return app in self._record.new
         return main_app_of(state, app) == self._release.app or app in self._record.adopted
 
-    async def _try(self, app: str, text: str) -> DeployLine | None:
+    async def _try(self, app: str, file: AppYaml) -> DeployLine | None:
         """Return the last line of a process's rollout, or None if it needs none."""
         last: DeployLine | None = None
 
@@ -118,7 +119,7 @@ class Following:
 
         try:
             if self._may_change(app):
-                await self._follow(app, text, relay)
+                await self._follow(app, file, relay)
         except (FreecloudError, BaseExceptionGroup) as failure:
             error = sole_error(failure)
             if self._client_error is not None or isinstance(error, NoQuorumError | OutcomeUnknown):
@@ -126,7 +127,7 @@ class Following:
             return deploy_line(app, None, str(error), "failed")
         return last
 
-    async def _follow(self, app: str, text: str, emit: Emit[DeployLine]) -> None:
+    async def _follow(self, app: str, file: AppYaml, emit: Emit[DeployLine]) -> None:
         services, main = self._services, self._release
         state = services.ledger.state
         known = state.apps.get(app)
@@ -139,7 +140,7 @@ class Following:
             await services.ledger.read_barrier(deadline=change_deadline(services))
             await follow_release(services, app, earlier.number, emit)
         else:
-            await self._create_release(app, text, emit)
+            await self._create_release(app, file, emit)
         if services.ledger.state.runs.is_stopped(app) and self._is_newly_listed(app):
             await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
             await follow_release(services, app, services.ledger.state.apps[app].current, emit)
@@ -154,14 +155,14 @@ class Following:
         is_new = previous is not None and app not in listed_apps(decode_manifest(previous.manifest))
         return is_new and app not in self._record.adopted
 
-    async def _create_release(self, app: str, text: str, emit: Emit[DeployLine]) -> None:
+    async def _create_release(self, app: str, file: AppYaml, emit: Emit[DeployLine]) -> None:
         services, bundle = self._services, self._release.bundle
 
         async def make_draft() -> Draft:
             await services.ledger.read_barrier(deadline=change_deadline(services))
             if not self._is_current() or not self._may_change(app):
                 raise ConflictError(f"{app} or {self._release.app} was changed or removed meanwhile")
-            return await checked_draft(services, self._manifest, app, text, self._edits.get(app, {}))
+            return await checked_draft(services, self._manifest, app, file, self._edits.get(app, {}))
 
         with services.bundles.holding(bundle):
             await services.scheduler.fetch_source(bundle, deadline=deadline_in(FETCH_S))

@@ -12,25 +12,26 @@ from daemon.apps.projects.processes import current_release, running_processes
 from daemon.deploys.caller import require_own_app
 from daemon.web.auth import Principal
 from mesh.errors import UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Joining, differences
 from scheduler.manifest.manifest import STATIC, decode_manifest, process_app
-from scheduler.manifest.manifest_reader import parse
 
 _PROCESSES = re.compile(r"^processes: .*\n", re.MULTILINE)
 
 
 def main_deploy(
-    state: LedgerState, principal: Principal, text: str, unedited: str | None
-) -> tuple[str, Joining] | None:
+    state: LedgerState, principal: Principal, file: AppYaml, unedited: AppYaml | None
+) -> tuple[AppYaml, Joining] | None:
     """Return the main app's manifest for the deploy of a detected process, or None if that becomes a separate app."""
+    text = file.text
     if (found := JOINS.search(text)) is None:
         return None
-    process, main, app = found[1], found[2], parse(text).name
+    process, main, app = found[1], found[2], file.manifest.name
     if main not in state.apps or app != process_app(main, process):
         return None
     release, joining = (
         current_release(state, main),
-        Joining(app, {} if unedited is None else differences(unedited, text)),
+        Joining(app, {} if unedited is None else differences(unedited, file)),
     )
     manifest, detected = decode_manifest(release.manifest), MAIN_MANIFEST.search(text)
     is_same_project = project_id(text) and project_id(text) == project_id(release.manifest_text)
@@ -42,17 +43,17 @@ def main_deploy(
     # The client has detected only the process, so the main app keeps the settings of its last deploy.
     running = running_processes(state, manifest).values()
     entries = {name: value for name, value in manifest.processes if name in running}
-    own = parse(unedited or text)
+    own = (unedited or file).manifest
     entries[process] = process_entry(own.command, own.build, manifest.build)
     listed = ", ".join(f'"{name}": {value}' for name, value in entries.items())
-    return f"{_PROCESSES.sub('', release.manifest_text)}processes: {{{listed}}}\n", joining
+    return AppYaml(f"{_PROCESSES.sub('', release.manifest_text)}processes: {{{listed}}}\n"), joining
 
 
-def _embedded(quoted: str, main: str) -> str:
+def _embedded(quoted: str, main: str) -> AppYaml:
     try:
-        text = json.loads(quoted)
+        file = AppYaml(json.loads(quoted))
     except ValueError as error:
         raise UsageError("the comment with the main app's manifest is damaged", hint="deploy again") from error
-    if parse(text).name != main:
+    if file.manifest.name != main:
         raise UsageError(f"the comment with the main app's manifest does not describe {main}")
-    return str(text)
+    return file

@@ -29,6 +29,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
 from mesh.port_keys import port_number, show_port
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import DATABASE, Manifest
 from scheduler.manifest.published import published, without_ports
 from scheduler.planning.cluster_view import look
@@ -78,7 +79,9 @@ async def check_project(
     orphans = removal_order({app: each for app, each in members.items() if app not in kept})
     for orphan in orphans if request.prune else ():
         check_removable(state, orphan, orphans)
-    drafts = {service: await services.scheduler.draft(each.text, deadline=None) for service, each in apps.items()}
+    drafts = {
+        service: await services.scheduler.draft(AppYaml(each.text), deadline=None) for service, each in apps.items()
+    }
     ports = {each.manifest.name: published(each.manifest).keys() for each in drafts.values()}
     moving = handovers(ports, state.ports.owners(), orphans, prune=request.prune)
     notes = [*filter(None, [translation.ignored_note]), *translation.notices, *_file_notes(request, translation)]

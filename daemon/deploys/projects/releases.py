@@ -29,6 +29,7 @@ from mesh.rpc.failures import sole_error
 from scheduler.images.config import ImageConfig
 from scheduler.images.failures import UNREACHABLE
 from scheduler.images.reference import parse_reference
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.container_spec import Image
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 from scheduler.manifest.with_image import with_images
@@ -205,7 +206,7 @@ async def release_service(
     planned, container = prepared.planned, prepared.manifest.container
     assert container is not None
     digests = [image.digest for image in container.images]
-    deployment = Deployment(prepared.text, prepared.bundle, digests, origin=Origin(accepted_at=accepted_at))
+    deployment = Deployment(AppYaml(prepared.text), prepared.bundle, digests, origin=Origin(accepted_at=accepted_at))
     deployment = replace(deployment, front_page=prepared.front_page, has_snapshot=prepared.has_snapshot)
     draft = await draft_deployment(services, caller, deployment)
     deadline = change_deadline(services)

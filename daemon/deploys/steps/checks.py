@@ -28,7 +28,7 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
     try:
         await check_domains(services, draft.manifest, draft.text)
     except ManifestError as error:
-        if draft.text == draft.written:
+        if draft.text == draft.written.text:
             raise
         raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
     if draft.manifest.container is not None or services.ledger.state.volumes.apps:

@@ -54,7 +54,7 @@ async def without_second_creation(services: AppComponents, draft: Draft) -> Draf
     """Remove a command that creates the tables from the project's schema, unless the database is known to be empty."""
     manifest = draft.manifest
     is_chosen = "release_command" in dict(manifest.stored)
-    if not manifest.release_command or is_chosen or FIRST_TABLES not in draft.written.splitlines():
+    if not manifest.release_command or is_chosen or FIRST_TABLES not in draft.written.text.splitlines():
         return draft
     try:
         if manifest.has_database and not await count_tables(services, manifest.name):

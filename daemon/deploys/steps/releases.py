@@ -128,7 +128,7 @@ async def release_one_app(
 
 
 async def _guard_migration(services: AppComponents, draft: Draft) -> Draft:
-    if INFERRED not in draft.written.splitlines():
+    if INFERRED not in draft.written.text.splitlines():
         return draft
     from daemon.deploys.steps.inferred_migration import without_foreign_migration, without_second_creation
 

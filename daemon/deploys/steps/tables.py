@@ -24,6 +24,7 @@ from daemon.sql.replica_secrets import role_of
 from daemon.web.answers import Emit
 from mesh.errors import DeadlineError, FreecloudError
 from scheduler.agent.diagnosis import advise_on_database
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.manifest import DETECTED
 from scheduler.postgres.extensions import SAFE_EXTENSIONS
@@ -47,9 +48,9 @@ Attempt = Callable[[str, Emit[DeployLine]], Awaitable[None]]
 """Creates and follows a release. The text, unless it is empty, replaces the manifest's value of `database`."""
 
 
-def with_database(manifest_text: str, value: str) -> str:
+def with_database(file: AppYaml, value: str) -> AppYaml:
     """Replace the `database: true` of a detected manifest."""
-    return _BUILT_IN.sub(f"database: {value}", manifest_text)
+    return AppYaml(_BUILT_IN.sub(f"database: {value}", file.text))
 
 
 async def deploy_with_tables(services: AppComponents, draft: Draft, attempt: Attempt, emit: Emit[DeployLine]) -> None:
@@ -141,12 +142,12 @@ class _Watch:
         self._started_at = trio.current_time()
         app = services.ledger.state.apps.get(self._name)
         is_new = app is None or (app.state is ReleaseState.FAILED and not app.previous_stable)
-        self._is_first_detected = is_new and DETECTED.search(draft.written) is not None
+        self._is_first_detected = is_new and DETECTED.search(draft.written.text) is not None
 
     async def may_retry(self) -> bool:
         """Check that nobody has chosen the built-in engine for the app, and that it has no data there."""
         manifest = self._draft.manifest
-        is_chosen = "database" in dict(manifest.stored) or not _BUILT_IN.search(self._draft.written)
+        is_chosen = "database" in dict(manifest.stored) or not _BUILT_IN.search(self._draft.written.text)
         if not self._is_first_detected or is_chosen or self._managed_database():
             return False
         return not await self._services.app_databases.count_tables(self._name, deadline=deadline_in(COUNT_S))

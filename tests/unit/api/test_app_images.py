@@ -13,6 +13,7 @@ from daemon.deploys.steps import images as app_images
 from mesh.errors import FailedError, RefusedError, UnavailableError, UnreachableError, UsageError
 from scheduler.images.config import ImageConfig
 from scheduler.images.index import wrong_architecture
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.image_volumes import volume_name
 from scheduler.manifest.manifest import VolumeSpec
@@ -133,6 +134,6 @@ async def test_a_first_release_keeps_an_images_volume(monkeypatch, existing):
     if existing:  # left by a removed app of this name
         services.ledger.state.volumes.apps["web"] = SimpleNamespace(volumes=[VolumeSpec(DATA, "/data")])
     images = app_images.ReleaseImages(services, "bundle", (), AsyncMock())
-    draft = await images.complete(draft_deploy("name: web\nimage: redis", None))
+    draft = await images.complete(draft_deploy(AppYaml("name: web\nimage: redis"), None))
     assert [(volume.name, volume.path) for volume in draft.manifest.volumes] == [(DATA, "/data")]
     assert draft.notices[-1].endswith(f"kept in the {'existing' if existing else 'new'} volume web/{DATA}")

@@ -10,10 +10,11 @@ import pytest
 from consensus.ledger.records import Release
 from daemon.apps.detection.detect import name_from
 from daemon.apps.detection.processes import JOINS, process_entry
-from daemon.apps.projects.process_manifests import is_related, is_up_to_date, matches, process_texts
+from daemon.apps.projects.process_manifests import is_related, is_up_to_date, matches, process_files
 from mesh.errors import ManifestError
 from scheduler.manifest.access import access_of
 from scheduler.manifest.app_secrets import with_app_secrets, with_pending_secrets
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft, draft_change, draft_deploy, draft_process
 from scheduler.manifest.manifest import MIB, AppKind, Manifest, encode_manifest, process_app
 from scheduler.manifest.manifest_reader import parse
@@ -26,11 +27,11 @@ PROCFILE = {"Procfile": "web: ./serve\nrelease: ./migrate\nworker: ./work 'a: b'
 
 
 def released(draft: Draft, at_ms: int = 0, bundle: str = "one") -> Release:
-    return Release(draft.manifest.name, 1, bundle, 1, encode_manifest(draft.manifest), draft.written, at_ms, ())
+    return Release(draft.manifest.name, 1, bundle, 1, encode_manifest(draft.manifest), draft.written.text, at_ms, ())
 
 
 def worker_draft(text: str) -> Draft:
-    return draft_process(process_texts(parse(text), text)["shop-worker"], None, "shop", {})
+    return draft_process(process_files(parse(text), AppYaml(text))["shop-worker"], None, "shop", {})
 
 
 def worker_of(text: str) -> Manifest:
@@ -81,9 +82,9 @@ def test_its_own_settings_override_single_entries_and_survive_apps_set() -> None
         2,
         64 * MIB,
     )
-    base = released(draft_deploy(text, None))
+    base = released(draft_deploy(AppYaml(text), None))
     changed = draft_change(base, {"processes": settings_of(parse(text))["processes"], "env.A": "new"}, ())
-    again = parse(process_texts(changed.manifest, changed.written)["shop-worker"])
+    again = process_files(changed.manifest, changed.written)["shop-worker"].manifest
     assert again == replace(worker, env=(("A", "new"), ("B", "own")), main_app="")
     assert draft_change(released(worker_draft(text)), {"env.C": "c"}, ()).manifest.main_app == "shop"
 
@@ -91,7 +92,7 @@ def test_its_own_settings_override_single_entries_and_survive_apps_set() -> None
 def test_a_process_of_a_project_with_a_front_end_has_the_same_build() -> None:
     front = {"frontend/package.json": package("vite", scripts={"build": "vite build"})["package.json"]}
     text = detected({**PROCFILE, "requirements.txt": "flask", **front}, group=["worker"])["manifest"] or ""
-    main, worker = parse(text), parse(process_texts(parse(text), text)["my-shop-worker"])
+    main, worker = parse(text), process_files(parse(text), AppYaml(text))["my-shop-worker"].manifest
     assert main.also_install and main.build
     for key in ("install", "also_install", "build", "packages", "raises_versions", "env"):
         assert getattr(worker, key) == getattr(main, key)
@@ -151,7 +152,7 @@ def test_own_secrets_come_after_the_shared_ones_and_pending_ones_of_the_main_app
 
 
 def test_a_process_is_released_again_unless_only_a_setting_of_the_main_app_has_changed() -> None:
-    first, worker = released(draft_deploy(SHOP, None), 1), released(worker_draft(SHOP), 2)
+    first, worker = released(draft_deploy(AppYaml(SHOP), None), 1), released(worker_draft(SHOP), 2)
     assert is_up_to_date(worker, first)
     assert not is_up_to_date(worker, replace(first, created_ms=3))
     assert not matches(worker, replace(first, bundle="two"))
@@ -174,8 +175,8 @@ def test_a_process_is_released_again_unless_only_a_setting_of_the_main_app_has_c
     ],
 )
 def test_only_a_worker_of_the_same_project_may_become_a_process(text: str, expected: bool) -> None:
-    main = released(draft_deploy(WEB + "# detected in project abc\n", None))
-    other = released(draft_deploy(f"name: shop-worker\n{text}\n", None), bundle="two")
+    main = released(draft_deploy(AppYaml(WEB + "# detected in project abc\n"), None))
+    other = released(draft_deploy(AppYaml(f"name: shop-worker\n{text}\n"), None), bundle="two")
     assert is_related(other, "./work", "shop", [main]) is expected
 
 
@@ -183,8 +184,8 @@ def test_detection_lists_only_the_processes_that_were_asked_for() -> None:
     assert not manifest(PROCFILE, group=[]).processes
     assert "start one with `freecloud deploy --process worker`" in detected(PROCFILE, group=[])["warnings"][0]
     found = detected(PROCFILE, group=["worker", "gone"])
-    texts = process_texts(parse(found["manifest"] or ""), found["manifest"] or "")
-    assert {app: parse(text).command for app, text in texts.items()} == {"my-shop-worker": "./work 'a: b'"}
+    files = process_files(parse(found["manifest"] or ""), AppYaml(found["manifest"] or ""))
+    assert {app: file.manifest.command for app, file in files.items()} == {"my-shop-worker": "./work 'a: b'"}
     assert "leaves out clock of Procfile" in found["warnings"][0]
     assert 'clock: "./tick"}` in app.yaml' in detected(PROCFILE, group=[], arguments=None)["warnings"][0]
 

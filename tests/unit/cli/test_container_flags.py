@@ -22,6 +22,7 @@ from daemon.apps.source.container_manifest import apply_flags, container_keys, d
 from daemon.apps.source.options import dockerfile_in
 from daemon.apps.source.uploads import upload_source
 from mesh.errors import UnavailableError, UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.apps.source.test_pack import write
@@ -101,7 +102,7 @@ def test_stored_settings_decide_what_is_built_unless_a_manifest_names_the_key() 
 
 def test_the_port_and_an_image_that_replaces_a_stored_one_become_stored_settings() -> None:
     fields = sent("--image acme/shop:1 --port 81", f"{IMAGE}# detected in project abc\n", {"image": "acme/shop:0"})
-    draft = draft_deploy(fields["manifest"], None, fields["unedited_manifest"])
+    draft = draft_deploy(AppYaml(fields["manifest"]), None, AppYaml(fields["unedited_manifest"]))
     assert dict(draft.manifest.stored) == {"image": "acme/shop:1", "port": "81"}
     assert sent("--image acme/shop:1", IMAGE) == {"manifest": IMAGE}
     assert sent("--image acme/shop:2", IMAGE, is_file=True) == {"manifest": 'name: shop\nimage: "acme/shop:2"\n'}

@@ -11,6 +11,7 @@ from daemon.apps.detection.detect import detect
 from daemon.apps.detection.findings import AppFindings, apply_findings
 from daemon.apps.detection.project import Draft, Project
 from daemon.deploys.steps.inferred_migration import without_foreign_migration
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest import INFERRED
 from tests.unit.daemon.test_detection import FASTAPI, detected, manifest, package
@@ -277,9 +278,9 @@ def test_a_django_project_that_names_no_settings_gets_its_database_and_a_warning
 def test_a_start_command_that_migrates_gets_more_time_and_still_fails_early():
     files = django(Procfile="web: bash start.sh") | {"start.sh": "python manage.py migrate\ngunicorn conf.wsgi\n"}
     text = detected(files)["manifest"]
-    found = draft_deploy(f"# detected in project p1\n{text}", None).manifest
+    found = draft_deploy(AppYaml(f"# detected in project p1\n{text}"), None).manifest
     assert (found.rollout.deadline_s, found.fails_fast) == (300, True)
-    assert not draft_deploy(text, None).manifest.fails_fast  # as an app.yaml
+    assert not draft_deploy(AppYaml(text), None).manifest.fails_fast  # as an app.yaml
     assert manifest(django()).rollout.deadline_s == 60
 
 
@@ -307,7 +308,7 @@ def test_other_settings_do_not_point_djangos_migration_at_the_owners_database():
 )
 def test_the_node_drops_an_inferred_migration_that_could_reach_another_database(database, secrets, runs):
     text = f"name: shop\ncommand: x\nrelease_command: up\ndatabase: {database}\n"
-    draft = without_foreign_migration(draft_deploy(text, None), secrets)
+    draft = without_foreign_migration(draft_deploy(AppYaml(text), None), secrets)
     assert (draft.manifest.release_command, len(draft.notices)) == (("up", 0) if runs else ("", 1))
     assert "hunter2" not in str(draft.notices)
 

@@ -11,6 +11,7 @@ from daemon.apps.detection.env_example import given_by
 from daemon.deploys.steps.inferred_migration import without_foreign_migration
 from daemon.deploys.steps.servers import variables_for
 from mesh.errors import ManifestError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_deploy
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.servers import SERVERS
@@ -90,7 +91,7 @@ def test_migrations_run_only_on_the_server_from_the_catalog() -> None:
     given = {"DATABASE_URL": "mysql://app:x@my-shop-mysql/app", "MYSQL_HOST": "my-shop-mysql"}
 
     def command(text: str, secrets: dict[str, str]) -> str:
-        return without_foreign_migration(draft_deploy(text, None), secrets).manifest.release_command
+        return without_foreign_migration(draft_deploy(AppYaml(text), None), secrets).manifest.release_command
 
     assert command(f"{text}mysql: true\n", given) == "npx prisma migrate deploy"
     assert not command(f"{text}mysql: true\n", given | {"DIRECT_URL": "mysql://db.example.com/x"})

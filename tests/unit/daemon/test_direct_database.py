@@ -20,6 +20,7 @@ from daemon.sql.replica_secrets import replica_variables
 from daemon.startup.features import FEATURES
 from mesh.errors import ManifestError, RefusedError
 from query.attached.address import PEM, parse_url
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import decode_manifest, encode_manifest
@@ -166,4 +167,5 @@ def test_a_stored_setting_outlasts_the_next_detection() -> None:
     detected = f"# detected in project abc\n{APP}database: true\n"
     first = Release("shop", 1, "", 0, encode_manifest(parse(detected)), detected, 0, ())
     changed = draft_change(first, {"database": "{engine: neon, direct: true}", "untrusted": "hosted"}, [])
-    assert draft_deploy(detected, replace(first, manifest=encode_manifest(changed.manifest))).manifest.is_direct
+    base = replace(first, manifest=encode_manifest(changed.manifest))
+    assert draft_deploy(AppYaml(detected), base).manifest.is_direct

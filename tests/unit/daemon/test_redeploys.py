@@ -11,6 +11,7 @@ from consensus.ledger.records import Release
 from daemon.apps.detection.existing_app import group_of
 from daemon.apps.detection.findings import findings_of
 from mesh.errors import UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft, draft_change, draft_deploy
 from scheduler.manifest.image_volumes import with_declared
 from scheduler.manifest.manifest import DETECTED, INFERRED
@@ -30,17 +31,17 @@ WITH_KEY = PLAIN | {"app.json": '{"env": {"KEY": {"generator": "secret"}, "OTHER
 
 
 def running(keys: str, origin: str = PROJECT) -> Release:
-    return released(draft_deploy(f"name: my-shop\ncommand: ./old\n{keys}\n{origin}", None))
+    return released(draft_deploy(AppYaml(f"name: my-shop\ncommand: ./old\n{keys}\n{origin}"), None))
 
 
 def redeploy(files: dict[str, str], base: Release, **options: Any) -> Draft:
     """Draft the deploy of a client that knows nothing of the running app."""
-    return draft_deploy(f"{detected(files)['manifest']}{PROJECT}", base, **options)
+    return draft_deploy(AppYaml(f"{detected(files)['manifest']}{PROJECT}"), base, **options)
 
 
 def shown(keys: str, name: str = "my-shop", **fields: Any) -> Any:
     """Describe a running app as the API does."""
-    found = draft_deploy(f"name: {name}\n{keys}\n", None).manifest
+    found = draft_deploy(AppYaml(f"name: {name}\n{keys}\n"), None).manifest
     settings = [{"key": key, "value": value, "origin": "detected"} for key, value in settings_of(found).items()]
     app = {"name": name, "state": "stable", "previous_stable": None, "healthy": 1, "kind": found.kind.value}
     app |= {"database": found.database_app or None, "settings": settings, "removed_settings": [], "detection": 1}
@@ -62,7 +63,7 @@ def shown(keys: str, name: str = "my-shop", **fields: Any) -> Any:
 )
 def test_the_data_stays_and_the_rest_is_detected_anew(keys: str, files: dict[str, str], origin: str) -> None:
     base = running(keys, origin)
-    before = draft_deploy(base.manifest_text, None).manifest
+    before = draft_deploy(AppYaml(base.manifest_text), None).manifest
     for _ in range(2):  # the new release passes them on
         draft = redeploy(files, base)
         changed = {change.key.partition(".")[0] for change in changes_between(before, draft.manifest, None)}
@@ -76,9 +77,9 @@ def test_the_data_stays_and_the_rest_is_detected_anew(keys: str, files: dict[str
 
 def test_the_deploy_names_what_it_keeps_and_the_comments_for_the_node_stay() -> None:
     text = f"name: my-shop\ncommand: ./new\nrelease_command: ./migrate\n{INFERRED}\n{PROJECT}"
-    draft = draft_deploy(text, running("database: true\nvolumes: {data: {path: var}}"))
+    draft = draft_deploy(AppYaml(text), running("database: true\nvolumes: {data: {path: var}}"))
     assert draft.notices == ("keeping from release 1: database, volumes",)
-    assert INFERRED in draft.written.splitlines()
+    assert INFERRED in draft.written.text.splitlines()
     assert redeploy(WITH_DRIVER, running("database: true")).notices == ()
 
 
@@ -90,7 +91,7 @@ def test_a_new_dependency_adds_an_extension_only_on_postgresql() -> None:
 def test_an_app_that_never_ran_and_an_app_yaml_keep_nothing() -> None:
     base = running("database: true")
     assert redeploy(WITH_VECTORS, base, has_run=False).manifest.wants_postgres
-    assert not draft_deploy("name: my-shop\ncommand: ./new\n", base).manifest.has_database
+    assert not draft_deploy(AppYaml("name: my-shop\ncommand: ./new\n"), base).manifest.has_database
 
 
 def test_the_owner_can_give_up_a_database_or_a_volume() -> None:
@@ -102,14 +103,14 @@ def test_the_owner_can_give_up_a_database_or_a_volume() -> None:
 def test_an_edit_in_the_wizard_wins_and_nothing_else_becomes_a_stored_setting() -> None:
     unedited = f"name: my-shop\ncommand: ./new\ndatabase: true\n{PROJECT}"
     base = running("database: true\nvolumes: {data: {path: var}}")
-    after = draft_deploy(unedited.replace("database: true\n", ""), base, unedited).manifest
+    after = draft_deploy(AppYaml(unedited.replace("database: true\n", "")), base, AppYaml(unedited)).manifest
     assert (after.has_database, len(after.volumes), after.stored) == (False, 1, (("database", None),))
 
 
 def test_a_disk_may_grow_but_does_not_replace_another_volume() -> None:
     text = f"name: my-shop\ncommand: ./new\nvolumes: {{disk: {{path: var, size: 5G}}}}\n{PROJECT}"
-    (grown,) = draft_deploy(text, running("volumes: {disk: {path: var}}")).manifest.volumes
-    (kept,) = draft_deploy(text, running("volumes: {data: {path: var}}")).manifest.volumes
+    (grown,) = draft_deploy(AppYaml(text), running("volumes: {disk: {path: var}}")).manifest.volumes
+    (kept,) = draft_deploy(AppYaml(text), running("volumes: {data: {path: var}}")).manifest.volumes
     assert (grown.size_bytes, kept.name) == (5 * 10**9, "data")
 
 
@@ -117,7 +118,7 @@ def test_a_disk_may_grow_but_does_not_replace_another_volume() -> None:
 @pytest.mark.parametrize("keys", ["env: {KEY: known}", "secrets: [KEY]"])
 def test_no_value_is_generated_for_a_variable_that_the_app_has(keys: str, origin: str) -> None:
     base = running(keys, origin)
-    before = draft_deploy(base.manifest_text, None).manifest
+    before = draft_deploy(AppYaml(base.manifest_text), None).manifest
     for _ in range(2):
         draft = redeploy(WITH_KEY, base)
         after, base = draft.manifest, released(draft)
@@ -140,7 +141,7 @@ def test_the_url_of_an_external_database_stays() -> None:
 def test_an_app_that_cannot_keep_its_data_is_refused() -> None:
     with pytest.raises(UsageError, match="cannot keep these of my-shop: volumes"):
         redeploy({"index.html": ""}, running("volumes: {data: {path: var}}"))
-    draft = draft_deploy(f"name: my-shop\ndockerfile: true\n{PROJECT}", None)
+    draft = draft_deploy(AppYaml(f"name: my-shop\ndockerfile: true\n{PROJECT}"), None)
     with_volume, _ = with_declared(draft.manifest, ["/data"], replicas=1, is_new=True, existing=())
     base = released(replace(draft, manifest=with_volume))
     assert redeploy({"Dockerfile": ""}, base).manifest.volumes == with_volume.volumes
@@ -152,7 +153,7 @@ def test_an_app_that_cannot_keep_its_data_is_refused() -> None:
 @pytest.mark.parametrize("database", ["true", "other", "{engine: neon}"])
 def test_detection_shows_the_database_and_the_volumes_that_stay(database: str, files: dict[str, str]) -> None:
     keys = f"command: ./old\ndatabase: {database}\nvolumes: {{data: {{path: var}}}}"
-    before = draft_deploy(f"name: my-shop\n{keys}", None).manifest
+    before = draft_deploy(AppYaml(f"name: my-shop\n{keys}"), None).manifest
     for arguments in ((), None):  # of `deploy` and of `init`
         found = manifest(files, findings=findings_of(shown(keys)), arguments=arguments)
         assert (found.secrets, found.wants_postgres, found.volumes) == (before.secrets, False, before.volumes)

@@ -12,6 +12,7 @@ from consensus.ledger.ledger_entries import ChangeMember, Done, RaiseFeatureLeve
 from consensus.ledger.ledger_runs import ReplaceRelease, for_runs
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import ConflictError, MissingError, UsageError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.flat_yaml import FIXED, flatten, unflatten
 from scheduler.manifest.manifest import Manifest
 from scheduler.manifest.manifest_reader import KEYS, parse
@@ -201,7 +202,7 @@ async def test_the_edits_of_the_wizard_are_stored(tmp_path: Path) -> None:
     edited = DETECTED.replace("256Mi", "1Gi").replace("database: true", "env: {MODE: live}")
     unedited = DETECTED.replace("name: web", "name: folder")
     await setting.scheduler.deploy(
-        await setting.scheduler.draft(edited, unedited, deadline=inf), source(), deadline=inf
+        await setting.scheduler.draft(AppYaml(edited), AppYaml(unedited), deadline=inf), source(), deadline=inf
     )
     await change(setting, {"sticky": "true"})
     await setting.deploy(DETECTED)
@@ -266,7 +267,7 @@ async def test_a_deploy_names_the_stored_setting_that_contradicts_it(tmp_path: P
 
 async def test_a_draft_is_refused_after_another_change(tmp_path: Path) -> None:
     setting = await deployed(tmp_path)
-    early = await setting.scheduler.draft(WEB, deadline=inf)
+    early = await setting.scheduler.draft(AppYaml(WEB), deadline=inf)
     await change(setting, {"env.MODE": "live"})
     with pytest.raises(ConflictError) as raised:
         await setting.scheduler.deploy(early, source(), deadline=inf)

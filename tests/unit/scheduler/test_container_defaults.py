@@ -15,6 +15,7 @@ from scheduler.agent.diagnosis import explain_error
 from scheduler.agent.health_programs import alternatives_of, blocking_program, unexecuted_program
 from scheduler.agent.start_record import CRASHES_MAX, StartRecord
 from scheduler.containers.wrapping import resource_limits
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.container_spec import Ulimit
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.image_volumes import volume_name, with_declared
@@ -41,7 +42,7 @@ def test_a_release_of_an_older_version_keeps_its_limits():
     drafts = [
         draft_change(base, {"env.A": "b"}, ()),
         draft_change(base, {"ulimits.nofile": "5000"}, ()),
-        draft_deploy(BASE, base),
+        draft_deploy(AppYaml(BASE), base),
     ]
     assert [each.manifest.container.docker_defaults for each in drafts] == [False, True, True]
     shown = limits(is_older=True)
@@ -131,12 +132,12 @@ def test_other_apps_get_a_warning_with_another_name_for_each_path(case):
 def test_later_releases_keep_the_volumes_of_the_image():
     first, _ = declared()
     base = release_of(first)
-    drafts = [draft_deploy(BASE + "port: 81", base), draft_change(base, {"env.A": "b"}, ())]
+    drafts = [draft_deploy(AppYaml(BASE + "port: 81"), base), draft_change(base, {"env.A": "b"}, ())]
     assert [each.manifest.volumes for each in drafts] == [first.volumes] * 2
     grown, notices = with_declared(drafts[0].manifest, ["/data", "/new"], replicas=1, is_new=False, existing=())
     assert ([each.path for each in grown.volumes], len(notices)) == (["/data", "/new"], 1)
     assert declared(is_new=False, existing=[volume_name("/data")])[0].volumes == first.volumes
-    resized = draft_deploy(BASE + f"volumes: {{{volume_name('/data')}: {{path: /data, size: 9Gi}}}}", base)
+    resized = draft_deploy(AppYaml(BASE + f"volumes: {{{volume_name('/data')}: {{path: /data, size: 9Gi}}}}"), base)
     assert [each.size_bytes for each in resized.manifest.volumes] == [9 << 30]
     assert draft_change(base, {"volumes": "{}", "replicas": "2"}, ()).manifest.volumes == ()
 
@@ -144,7 +145,7 @@ def test_later_releases_keep_the_volumes_of_the_image():
 @pytest.mark.parametrize("lines", ["replicas: 2", "volumes: {data: /data}", "mounts: {/other: other/data}"])
 def test_a_release_that_would_strand_the_data_is_refused(lines):
     with pytest.raises(UsageError, match=volume_name("/data")):
-        draft_deploy(BASE + lines, release_of(declared()[0]))
+        draft_deploy(AppYaml(BASE + lines), release_of(declared()[0]))
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ import pytest
 from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport
 from mesh.errors import ManifestError
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.listening_spec import Listening
 from scheduler.manifest.manifest import AppKind, decode_manifest, encode_manifest
@@ -77,7 +78,7 @@ def test_a_mistake_is_named(text: str, error: str) -> None:
 )
 def test_a_release_keeps_what_its_replicas_report_and_passes_it_on(rounds, found_kind: str, port: int) -> None:
     release = after(AUTO, *rounds)
-    drafts = draft_deploy(AUTO, release), draft_change(release, {"env.A": "b"}, ())
+    drafts = draft_deploy(AppYaml(AUTO), release), draft_change(release, {"env.A": "b"}, ())
     assert decode_manifest(release.manifest).listening == Listening(
         True, 0, True, found_kind, port, found_kind == "web"
     )

@@ -10,6 +10,7 @@ import pytest
 from consensus.ledger.records import Assignment, Release, ReleaseState
 from mesh.errors import ManifestError
 from scheduler.agent.replica_plan import plan_of
+from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_change, draft_deploy
 from scheduler.manifest.manifest import MIB, MemoryUse, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -27,14 +28,14 @@ def small_node(**changes):
 
 
 def deploy(cluster, text, name="web", used_mib=0):
-    cluster.deploy(replace(draft_deploy(text, None).manifest, name=name))
+    cluster.deploy(replace(draft_deploy(AppYaml(text), None).manifest, name=name))
     cluster.settle()
     cluster.memory_mib[name] = used_mib
     return cluster.state(name) is ReleaseState.STABLE
 
 
 def stored(text, level=30):
-    manifest = draft_deploy(text, None).manifest
+    manifest = draft_deploy(AppYaml(text), None).manifest
     if level == 29:
         manifest = stored_at_level_29(manifest)
     return Release("web", 1, "", 0, encode_manifest(manifest), text, 0, ())
@@ -118,7 +119,7 @@ def test_setting_the_memory_of_a_detected_app_states_it_until_it_is_unset():
     change = draft_change(stored(DETECTED), {"resources.memory": "1Gi"}, ())
     assert change.manifest.resources.memory_use is MemoryUse.STATED
     base = replace(stored(DETECTED), manifest=encode_manifest(change.manifest))
-    assert draft_deploy(DETECTED, base).manifest.resources.memory_use is MemoryUse.STATED
+    assert draft_deploy(AppYaml(DETECTED), base).manifest.resources.memory_use is MemoryUse.STATED
     assert draft_change(base, {}, ["resources.memory"]).manifest.resources.memory_use is MemoryUse.LIMITED
 
 

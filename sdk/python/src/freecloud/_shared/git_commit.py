@@ -11,9 +11,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from dulwich.index import commit_tree
-from dulwich.object_store import MemoryObjectStore
-from dulwich.objects import ObjectID
+from dulwich.object_format import ObjectFormat
+from dulwich.objects import ObjectID, Tree
 from dulwich.refs import HEADREF, DiskRefsContainer, SymrefLoop
 
 from freecloud._shared.git_objects import DAMAGE, format_of, read_object
@@ -96,9 +95,8 @@ def _has_changes(repository: Repository, settings: dict[str, str], commit: str) 
     content = read_object(repository.common_dir / "objects", bytes.fromhex(commit))
     if content is None:
         return None
-    kind = format_of(bytes.fromhex(commit))
-    staged = [(entry.path.rstrip(b"/"), ObjectID(entry.name.hex().encode()), entry.mode) for entry in entries]
-    return not content.startswith(b"tree " + commit_tree(MemoryObjectStore(object_format=kind), staged, kind))
+    tree = _tree_name([(entry.path.rstrip(b"/"), entry) for entry in entries], format_of(bytes.fromhex(commit)))
+    return not content.startswith(b"tree " + tree)
 
 
 def _is_changed(top: Path, entry: IndexEntry, algorithm: str, indexed_ns: int, has_modes: bool) -> bool:
@@ -120,6 +118,20 @@ def _is_changed(top: Path, entry: IndexEntry, algorithm: str, indexed_ns: int, h
             return hashlib.file_digest(file, lambda: start).digest() != entry.name
     content = path.read_bytes()
     return all(_blob_name(each, algorithm) != entry.name for each in (content, content.replace(b"\r\n", b"\n")))
+
+
+def _tree_name(entries: list[tuple[bytes, IndexEntry]], kind: ObjectFormat) -> bytes:
+    """Return the name of the tree that a commit of these entries would have. `commit_tree` fails with SHA-256."""
+    children: dict[bytes, list[tuple[bytes, IndexEntry]]] = {}
+    for path, entry in entries:
+        first, _, rest = path.partition(b"/")
+        children.setdefault(first, []).append((rest, entry))
+    tree = Tree()
+    for child, below in children.items():
+        rest, entry = below[0]
+        mode, name = (stat.S_IFDIR, _tree_name(below, kind)) if rest else (entry.mode, entry.name.hex().encode())
+        tree.add(child, mode, ObjectID(name))
+    return tree.get_id(kind)
 
 
 def _blob_name(content: bytes, algorithm: str) -> bytes:

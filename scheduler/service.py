@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.features.autoscale import Autoscale, for_autoscale
+from consensus.ledger.features.ports import with_ports
+from consensus.ledger.features.runs import ReplaceRelease, RestartApp, SwitchApp, for_runs
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp, SetApp
-from consensus.ledger.ledger_ports import with_ports
-from consensus.ledger.ledger_runs import ReplaceRelease, RestartApp, SwitchApp, for_runs
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from consensus.proposals.refusal_texts import error_of
 from gossip.members import MemberState

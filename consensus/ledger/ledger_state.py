@@ -18,9 +18,22 @@ from consensus.groups.directory import Directory
 from consensus.layout.state import LayoutState
 from consensus.ledger import apply_credentials, apply_members
 from consensus.ledger.apply_table import APPLY
-from consensus.ledger.ledger_alerts import AlertsState
-from consensus.ledger.ledger_autoscale import AutoscaleState
-from consensus.ledger.ledger_domains import DomainsState
+from consensus.ledger.features.alerts import AlertsState
+from consensus.ledger.features.autoscale import AutoscaleState
+from consensus.ledger.features.domains import DomainsState
+from consensus.ledger.features.hosted import HostedState
+from consensus.ledger.features.moves import MovesState
+from consensus.ledger.features.packages import PackagesState
+from consensus.ledger.features.ports import PortsState
+from consensus.ledger.features.postgres import PostgresState
+from consensus.ledger.features.runs import Runs
+from consensus.ledger.features.services import ServicesState
+from consensus.ledger.features.sites import SitesState
+from consensus.ledger.features.sleep import SleepState
+from consensus.ledger.features.standalone import StandaloneState
+from consensus.ledger.features.traffic import TrafficState
+from consensus.ledger.features.vault import VaultState
+from consensus.ledger.features.volumes import VolumesState
 from consensus.ledger.ledger_entries import (
     ABOUT_MEMBERS,
     LEDGER,
@@ -50,19 +63,6 @@ from consensus.ledger.ledger_facts import (
     refused,
     to_snapshot,
 )
-from consensus.ledger.ledger_hosted import HostedState
-from consensus.ledger.ledger_moves import MovesState
-from consensus.ledger.ledger_packages import PackagesState
-from consensus.ledger.ledger_ports import PortsState
-from consensus.ledger.ledger_postgres import PostgresState
-from consensus.ledger.ledger_runs import Runs
-from consensus.ledger.ledger_services import ServicesState
-from consensus.ledger.ledger_sites import SitesState
-from consensus.ledger.ledger_sleep import SleepState
-from consensus.ledger.ledger_standalone import StandaloneState
-from consensus.ledger.ledger_traffic import TrafficState
-from consensus.ledger.ledger_vault import VaultState
-from consensus.ledger.ledger_volumes import VolumesState
 from consensus.ledger.records import (
     ApiToken,
     App,

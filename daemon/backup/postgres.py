@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger.postgres_records import ChangeDatabase, Configure
+from consensus.ledger.features.postgres_records import ChangeDatabase, Configure
 from daemon.backup.context import BackupContext
 from daemon.backup.records import Fields, Record
 from daemon.postgres.configuring import provide_postgis

@@ -6,8 +6,8 @@ import base64
 from dataclasses import replace
 from typing import Any
 
-from consensus.ledger.ledger_ports import with_ports
-from consensus.ledger.ledger_runs import RestoreRelease, for_runs
+from consensus.ledger.features.ports import with_ports
+from consensus.ledger.features.runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
 from daemon.backup.context import BackupContext

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.ledger.ledger_sleep import DAY_MS, month_start_ms
+from consensus.ledger.features.sleep import DAY_MS, month_start_ms
+from consensus.ledger.features.traffic import NEVER_COUNTED
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_traffic import NEVER_COUNTED
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.sizes import format_decimal_size

@@ -11,7 +11,7 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.postgres_records import ForceRecovery, Member, Origin
+from consensus.ledger.features.postgres_records import ForceRecovery, Member, Origin
 from daemon.base.clock import when
 from daemon.cluster.member_status import live_members
 from daemon.postgres.archive_store import ArchiveStore

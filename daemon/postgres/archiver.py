@@ -13,9 +13,9 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.postgres_records import BeginGeneration, Deleted, Origin, Server
 from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import BeginGeneration, Deleted, Origin, Server
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.postgres.archive_spool import Spool

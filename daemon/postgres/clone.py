@@ -5,7 +5,7 @@ CREATE DATABASE with TEMPLATE would need the original to have no sessions, and w
 
 from __future__ import annotations
 
-from consensus.ledger.postgres_records import ChangeDatabase, Database
+from consensus.ledger.features.postgres_records import ChangeDatabase, Database
 from daemon.base.sizes import format_size
 from daemon.postgres.archive_replay import Show
 from daemon.postgres.databases import require_database

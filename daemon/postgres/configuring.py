@@ -8,8 +8,8 @@ from itertools import product
 
 import trio
 
-from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import Configure, Member
+from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.postgres_records import Configure, Member
 from daemon.documents.postgres import PostgresSetting, PostgresSettings
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.extension_scripts import update_extension

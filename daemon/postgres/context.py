@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger.postgres_records import PostgresChange, Server, for_postgres
+from consensus.ledger.features.postgres_records import PostgresChange, Server, for_postgres
 from consensus.timing import TIMINGS
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore

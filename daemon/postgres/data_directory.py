@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.postgres_records import Member
+from consensus.ledger.features.postgres_records import Member
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.programs import Command, Programs
 from daemon.postgres.sessions import local_session

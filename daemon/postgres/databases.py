@@ -13,8 +13,8 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from consensus.ledger.ledger_postgres import NAME
-from consensus.ledger.postgres_records import (
+from consensus.ledger.features.postgres import NAME
+from consensus.ledger.features.postgres_records import (
     BeginDatabase,
     ChangeDatabase,
     Database,

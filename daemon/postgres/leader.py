@@ -7,9 +7,9 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.postgres_records import ChangeChain, Server, Step
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from consensus.ledger.leadership import Term, while_leading
-from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import ChangeChain, Server, Step
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from mesh.errors import ConflictError, FreecloudError

@@ -5,7 +5,7 @@ Source: PostgreSQL 18, CREATE DATABASE.
 
 from __future__ import annotations
 
-from consensus.ledger.postgres_records import Database
+from consensus.ledger.features.postgres_records import Database
 from daemon.postgres.sessions import Session
 from mesh.errors import ConflictError, UsageError
 from query.errors import SqlError

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import Member, Server
+from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.postgres_records import Member, Server
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.isolation import wait_for_isolation

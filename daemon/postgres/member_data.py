@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Member, Origin, Server
 from daemon.postgres.archive_rebuild import rebuild
 from daemon.postgres.barrier import pass_barrier
 from daemon.postgres.context import PostgresContext

@@ -6,8 +6,8 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.moves import FailMove, MoveChange, for_moves
 from consensus.ledger.leadership import Term, while_leading
-from consensus.ledger.ledger_moves import FailMove, MoveChange, for_moves
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.postgres.context import LEDGER_S, PostgresContext

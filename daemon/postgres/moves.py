@@ -13,8 +13,8 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_moves import BeginMove, FailMove, FinishMove, RenewMove
-from consensus.ledger.ledger_ports import live_releases
+from consensus.ledger.features.moves import BeginMove, FailMove, FinishMove, RenewMove
+from consensus.ledger.features.ports import live_releases
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App
 from daemon.base.children import Child, Message, spawn

@@ -9,9 +9,9 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.postgres_records import CreateServer, Deleted, Keep, Member, Server
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
-from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import CreateServer, Deleted, Keep, Member, Server
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.ledger_packages import LockedFile, PackageLock
+from consensus.ledger.features.packages import LockedFile, PackageLock
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.apps.packages.environments import install_environment
 from daemon.base.clock import deadline_in

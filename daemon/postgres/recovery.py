@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import trio
 
+from consensus.ledger.features.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
 from consensus.ledger.ledger_entries import RemoveSecret
-from consensus.ledger.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members
 from daemon.documents.postgres import PostgresDestroyed, PostgresDiscarded

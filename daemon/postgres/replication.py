@@ -13,7 +13,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.postgres_records import Member
+from consensus.ledger.features.postgres_records import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.messages import REPLICATION_TUNNEL

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 
 import trio
 
-from consensus.ledger.ledger_postgres import NAME
+from consensus.ledger.features.postgres import NAME
 from daemon.base.clock import when
 from daemon.base.moments import format_moment, parse_moment, resolve
 from daemon.postgres.archive_replay import Scratch, Show, TargetNotReached, check_space

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from consensus.ledger.postgres_records import Member
+from consensus.ledger.features.postgres_records import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.messages import SESSION_TUNNEL, SIDE_LINK_TUNNEL

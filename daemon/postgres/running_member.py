@@ -14,7 +14,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
+from consensus.ledger.features.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
 from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.archiver import Archiver

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger.postgres_records import Keep, Member, Retired
+from consensus.ledger.features.postgres_records import Keep, Member, Retired
 from daemon.base.clock import wall_ms, when
 from daemon.documents.postgres import (
     MemberRole,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.postgres_records import ChangeChain, Member, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Member, Step
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.leader import take_step
 from daemon.postgres.node import PostgresNode

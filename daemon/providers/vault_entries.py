@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger import ledger_vault
+from consensus.ledger.features import vault as ledger_vault
 from daemon.web.validation import decode_base64
 from mesh.errors import DamagedError, UsageError
 from scheduler.providers.vault.keys import verify_entry

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from consensus.ledger.postgres_records import SECRET as POSTGRES_SECRET
+from consensus.ledger.features.postgres_records import SECRET as POSTGRES_SECRET
 from daemon.accounts import PREFIX as ACCOUNT
 from daemon.api.access import certificate, tokens
 from daemon.api.accounts import routes as accounts

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from consensus.ledger.ledger_runs import RunRecord
+from consensus.ledger.features.runs import RunRecord
 from consensus.ledger.records import Assignment, LogReset
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
-from consensus.ledger.ledger_runs import ClaimRun, EndRun, RunChange, RunRecord, RunState, for_runs
+from consensus.ledger.features.runs import ClaimRun, EndRun, RunChange, RunRecord, RunState, for_runs
 from consensus.ledger.records import Assignment
 from mesh.added_fields import added
 from mesh.dataclass import dataclass

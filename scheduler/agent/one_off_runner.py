@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger_runs import RunRecord
+from consensus.ledger.features.runs import RunRecord
 from consensus.ledger.records import Assignment
 from mesh.faults import Isolation
 from mesh.names import NodeId

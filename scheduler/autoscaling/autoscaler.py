@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from consensus.ledger.ledger_autoscale import Autoscale, ScaleChange
+from consensus.ledger.features.autoscale import Autoscale, ScaleChange
 from consensus.ledger.records import Assignment
 from mesh.names import NodeId
 from scheduler.autoscaling.facts import facts_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from consensus.ledger.ledger_autoscale import ScaleChange
+from consensus.ledger.features.autoscale import ScaleChange
 from consensus.ledger.records import App, Assignment
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

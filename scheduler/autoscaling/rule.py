@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from math import ceil, inf
 
-from consensus.ledger.ledger_autoscale import Autoscale
+from consensus.ledger.features.autoscale import Autoscale
 from consensus.ledger.records import ReleaseState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

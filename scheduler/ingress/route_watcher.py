@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 import trio
 
-from consensus.ledger.ledger_runs import Runs
+from consensus.ledger.features.runs import Runs
 from consensus.ledger.records import App
 from gossip.members import MemberState
 from gossip.record import ReplicaReport

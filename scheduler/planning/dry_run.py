@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 
+from consensus.ledger.features.runs import PlaceRun, run_change
 from consensus.ledger.ledger_entries import Assign, Entry, SetApp, Unassign
-from consensus.ledger.ledger_runs import PlaceRun, run_change
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass

@@ -12,9 +12,9 @@ from enum import Enum
 from math import inf
 from typing import TYPE_CHECKING
 
+from consensus.ledger.features.runs import NO_RUNS, AppRuns, LastStop, RunRecord
+from consensus.ledger.features.sleep import Phase, SleepRecord
 from consensus.ledger.ledger_entries import Entry
-from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
-from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from consensus.ledger.records import App, Assignment, LogReset, Member, MemberStatus, Out, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
@@ -25,7 +25,7 @@ from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning import legacy_text
 
 if TYPE_CHECKING:  # an untrusted node imports this module, and has no use for these
-    from consensus.ledger.volume_records import AppVolumes, Outcome
+    from consensus.ledger.features.volume_records import AppVolumes, Outcome
 
 EXCLUSIVE_WAIT_S = 15.0
 """How long an exclusive replica may still run after its assignment ended: its shim kills it 8 s after the daemon's

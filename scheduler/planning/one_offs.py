@@ -1,6 +1,6 @@
 """The leader's decisions about release commands and cron jobs: when and where they run, and when a run is lost.
 
-Nothing here guarantees that a command runs at most once; the Raft state machine does (`consensus.ledger.ledger_runs`).
+Nothing here guarantees that a command runs at most once; `consensus.ledger.features.runs` does.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from math import inf
 
+from consensus.ledger.features.runs import CLOCK_ERROR_MS, LATE_MS, EndRun, PlaceRun, RunRecord, RunState, for_runs
 from consensus.ledger.ledger_entries import Entry, SetApp
-from consensus.ledger.ledger_runs import CLOCK_ERROR_MS, LATE_MS, EndRun, PlaceRun, RunRecord, RunState, for_runs
 from consensus.ledger.records import App, ReleaseState
 from mesh.names import NodeId
 from scheduler.manifest.manifest import CronJob, Manifest, Spread

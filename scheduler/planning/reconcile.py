@@ -14,9 +14,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from consensus.ledger.features.volume_records import AppVolumes
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.records import App, Assignment, ReleaseState
-from consensus.ledger.volume_records import AppVolumes
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.folder_spec import any_writable

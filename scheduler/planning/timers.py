@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from consensus.ledger.ledger_sleep import Phase
+from consensus.ledger.features.sleep import Phase
 from consensus.ledger.records import Assignment, ReleaseState
 from gossip.members import MemberState
 from mesh.names import NodeId

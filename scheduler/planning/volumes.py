@@ -11,9 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import inf
 
-from consensus.ledger.ledger_entries import Entry
-from consensus.ledger.records import Assignment, MemberStatus
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     AppVolumes,
     BeginOperation,
@@ -22,6 +20,8 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     for_volumes,
 )
+from consensus.ledger.ledger_entries import Entry
+from consensus.ledger.records import Assignment, MemberStatus
 from consensus.ledger.voters import is_stopping
 from gossip.record import ReplicaStage
 from mesh.names import NodeId

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import Keep, Member, Origin, Retired
+from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health

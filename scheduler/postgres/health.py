@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.model import UNKNOWN_END, Host, IndexPhase, Report, Standing, State

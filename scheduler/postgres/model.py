@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from consensus.ledger.postgres_records import STAR_LEVEL, Member, Server
+from consensus.ledger.features.postgres_records import STAR_LEVEL, Member, Server
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
 from mesh.added_fields import added

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from math import inf
 
-from consensus.ledger.postgres_records import ChangeChain, Member, Server, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Member, Server, Step
 from mesh.names import NodeId
 from scheduler.postgres.model import Host, Report, Standing, State, may_be_outdated
 

@@ -1,15 +1,15 @@
 """The leader's decisions about the managed PostgreSQL server. `star` has failovers, hand-overs and replacements.
 
-The timeouts affect only availability. `consensus.ledger.ledger_replication` rejects every step that could lose an
-acknowledged commit, and every step that was planned from an outdated state.
+The timeouts affect only availability. `consensus.ledger.features.postgres_replication` rejects every step that
+could lose an acknowledged commit, and every step that was planned from an outdated state.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import ChangeChain, Member, Origin, Server, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Member, Origin, Server, Step
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from mesh.names import NodeId
 from scheduler.postgres import star
 from scheduler.postgres.model import Host, Report, Standing

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from types import MappingProxyType
 
-from consensus.ledger.postgres_records import Keep, Member, Origin, Retired
+from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import Health

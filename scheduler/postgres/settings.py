@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from consensus.ledger.postgres_records import Member, Server
+from consensus.ledger.features.postgres_records import Member, Server
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from scheduler.postgres.model import Duty, wire_name

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.postgres_records import ChangeChain, Member, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Member, Step
 from scheduler.postgres.model import UNKNOWN_END, Standing, State
 from scheduler.postgres.observations import (
     DISK_FULL_S,

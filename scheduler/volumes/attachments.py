@@ -16,7 +16,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.volume_records import AddVolume, AppVolumes, for_volumes
+from consensus.ledger.features.volume_records import AddVolume, AppVolumes, for_volumes
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FailedError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId

@@ -19,7 +19,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.ledger.ledger_volumes import ID, NAME
+from consensus.ledger.features.volumes import ID, NAME
 from mesh.dataclass import dataclass
 from scheduler.agent.closed_folders import remove_tree
 

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Collection, Mapping
 from enum import Enum
 
-from consensus.ledger.volume_records import AppVolumes, OperationKind, Phase, Reason, SnapshotPart, Volume
+from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Phase, Reason, SnapshotPart, Volume
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, VolumeSpec
 

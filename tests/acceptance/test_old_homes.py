@@ -28,8 +28,8 @@ import pytest
 
 from consensus.groups.state import GroupState, genesis
 from consensus.ledger import boot
-from consensus.ledger.ledger_alerts import OPENING_DUE
-from consensus.ledger.ledger_sleep import Phase
+from consensus.ledger.features.alerts import OPENING_DUE
+from consensus.ledger.features.sleep import Phase
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import RealDisk
 from consensus.log.log_store import LogStore

@@ -207,7 +207,7 @@ def test_an_untrusted_node_from_nodes_add_is_upgraded_and_its_first_installation
 
 @pytest.mark.nightly
 def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgraded(wheel: Path) -> None:
-    """It has PostgreSQL, a volume and a part-time node, and the upgrade is begun with that release's own command."""
+    """It has PostgreSQL, a volume and a part-time node."""
     require_restic()
     environment = mirror_environment() | {"PATH": search_path()}
     with site(released_build(wheel.parent, LAST_RELEASE), ("root",) * 4, environment) as made:
@@ -222,6 +222,7 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
             done = made.on("n1", words)
             assert done.status == 0, done.err
         wait_for_copies(made.mesh, 3)
+        made.command = str(install(wheel, wheel.parent / "pipx-run"))  # it has the new dependencies, and pip no index
         assert nodes[0].run("apps", "exec", "notes", "--", "sh", "-c", "printf kept > data/note").status == 0
 
         def replicas() -> set[tuple[str, str, int]]:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from consensus.ledger.ledger_alerts import AlertRecord
+from consensus.ledger.features.alerts import AlertRecord
 from daemon.monitoring.alerts.alerter import Send
 from daemon.monitoring.alerts.findings import CRITICAL, NO_QUORUM, Finding, Key, Observation
 from daemon.monitoring.export.sinks.base import Delivery

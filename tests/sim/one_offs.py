@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable
 from functools import partial
 
-from consensus.ledger.ledger_runs import ClaimRun, EndRun, RunChange, RunRecord, RunState, for_runs
+from consensus.ledger.features.runs import ClaimRun, EndRun, RunChange, RunRecord, RunState, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
 from scheduler.agent.local_plan import may_renew, runs_on, stop_reason

@@ -14,6 +14,15 @@ from dataclasses import replace
 from itertools import count
 from math import inf
 
+from consensus.ledger.features.postgres_records import (
+    STAR_LEVEL,
+    ChangeChain,
+    CreateServer,
+    ForceRecovery,
+    Member,
+    Step,
+    for_postgres,
+)
 from consensus.ledger.ledger_entries import (
     Admit,
     ChangeMember,
@@ -22,15 +31,6 @@ from consensus.ledger.ledger_entries import (
     OpenSession,
     RaiseFeatureLevel,
     RemoveMember,
-)
-from consensus.ledger.postgres_records import (
-    STAR_LEVEL,
-    ChangeChain,
-    CreateServer,
-    ForceRecovery,
-    Member,
-    Step,
-    for_postgres,
 )
 from consensus.ledger.records import UNTIL_RESTARTED
 from scheduler.postgres.model import UNKNOWN_END, Standing, hosts_of

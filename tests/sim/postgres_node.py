@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
-from consensus.ledger.postgres_records import STAR_LEVEL, ConfirmEpoch, Deleted, Keep, Member, Origin
+from consensus.ledger.features.postgres_records import STAR_LEVEL, ConfirmEpoch, Deleted, Keep, Member, Origin
 from scheduler.postgres.model import UNKNOWN_END, Report, State, duty_of, wire_name
 from tests.unit.consensus.test_ledger_state import member
 

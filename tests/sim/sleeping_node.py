@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from math import inf
 
-from consensus.ledger.ledger_hosted import AdmitHosted, for_hosted
-from consensus.ledger.ledger_sleep import NEVER_SLEPT, LastReport
+from consensus.ledger.features.hosted import AdmitHosted, for_hosted
+from consensus.ledger.features.sleep import NEVER_SLEPT, LastReport
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
 from daemon.edge.sleep.idleness import Idleness, Usage

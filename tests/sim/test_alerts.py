@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from consensus.ledger.ledger_alerts import ALERTS_LEVEL, RESOLUTION_SENT, AlertRecord, for_alerts
+from consensus.ledger.features.alerts import ALERTS_LEVEL, RESOLUTION_SENT, AlertRecord, for_alerts
 from consensus.ledger.records import Member
 from daemon.monitoring.alerts.alerter import Alerter, Situation
 from daemon.monitoring.alerts.findings import APP_FAILING, Key

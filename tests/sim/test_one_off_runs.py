@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from consensus.ledger import apply_apps
+from consensus.ledger.features.runs import AppRuns, RestartApp, RestoreRelease, Runs, RunState, SwitchApp, for_runs
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp
-from consensus.ledger.ledger_runs import AppRuns, RestartApp, RestoreRelease, Runs, RunState, SwitchApp, for_runs
 from consensus.ledger.records import App, Release, ReleaseState
 from scheduler.manifest.manifest import CronJob, Manifest, Resources, encode_manifest
 from scheduler.planning import reconcile

@@ -8,9 +8,9 @@ from math import inf
 
 import pytest
 
-from consensus.ledger.ledger_replication import CHAIN_MAX
+from consensus.ledger.features.postgres_records import Keep, Step
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import Keep, Step
 from scheduler.postgres.departures import drain_pending, stop_obstacle
 from scheduler.postgres.health import Health
 from tests.sim.postgres import TICK_S, World

@@ -5,9 +5,9 @@ from math import inf
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from consensus.ledger.features.postgres_records import Step
+from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from consensus.ledger.ledger_entries import RemoveMember
-from consensus.ledger.ledger_replication import CHAIN_MAX
-from consensus.ledger.postgres_records import Step
 from consensus.ledger.records import UNTIL_RESTARTED
 from scheduler.postgres.model import hosts_of
 from scheduler.postgres.planner import REPLACE_SPARE_S

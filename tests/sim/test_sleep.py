@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from consensus.ledger.features.sleep import SLEEP_LEVEL, Phase, for_sleep
 from consensus.ledger.ledger_entries import MarkSeen
-from consensus.ledger.ledger_sleep import SLEEP_LEVEL, Phase, for_sleep
 from consensus.ledger.records import Member
 from tests.sim.cluster import Cluster
 from tests.sim.cut_graphs import BOOTSTRAP_S, options

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from consensus.ledger.features.volume_records import OperationKind
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
-from consensus.ledger.volume_records import OperationKind
 from tests.sim.volumes import APP, Rules, World
 from tests.tiers import sized
 

@@ -14,18 +14,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from types import SimpleNamespace
 
-from consensus.ledger.ledger_entries import (
-    Admit,
-    ChangeMember,
-    MarkBack,
-    MarkOut,
-    OpenSession,
-    PutRelease,
-    RaiseFeatureLevel,
-)
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Release
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     AddVolume,
     AdvanceOperation,
@@ -38,6 +27,17 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     for_volumes,
 )
+from consensus.ledger.ledger_entries import (
+    Admit,
+    ChangeMember,
+    MarkBack,
+    MarkOut,
+    OpenSession,
+    PutRelease,
+    RaiseFeatureLevel,
+)
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from daemon.version import FEATURE_LEVEL
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage

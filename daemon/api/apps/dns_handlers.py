@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.ledger_domains import RetryOrder, for_domains
+from consensus.ledger.features.domains import RetryOrder, for_domains
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.api.apps.dns import ADD
 from daemon.api.body import json_of

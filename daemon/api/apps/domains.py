@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consensus.ledger.ledger_domains import AddDomain, DropDomain, RetryOrder, for_domains
+from consensus.ledger.features.domains import AddDomain, DropDomain, RetryOrder, for_domains
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import trio
 from starlette.requests import Request
 
-from consensus.ledger.ledger_domains import Domain
+from consensus.ledger.features.domains import Domain
 from daemon.api.authentication.member_origins import MemberOrigins, api_origins, is_local
 from daemon.api.services import Services
 from daemon.apps.domains.ownership import dashboard_domain, node_records

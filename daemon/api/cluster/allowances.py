@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_traffic import BYTES_MAX, SetAllowance, for_traffic
+from consensus.ledger.features.traffic import BYTES_MAX, SetAllowance, for_traffic
 from daemon.api.body import json_of
 from daemon.api.cluster.views import node_document
 from daemon.api.operations import Call, Operation

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from consensus.ledger.ledger_moves import Phase
-from consensus.ledger.postgres_records import Keep
+from consensus.ledger.features.moves import Phase
+from consensus.ledger.features.postgres_records import Keep
 from consensus.ledger.records import Member
 from daemon.api.services import NodeHooks, Progress, Recovery, Services
 from daemon.cluster.stop_report import StopReport

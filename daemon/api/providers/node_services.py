@@ -9,8 +9,8 @@ from typing import Literal
 
 import trio
 
-from consensus.ledger.ledger_hosted import SetListed, for_hosted
-from consensus.ledger.ledger_services import (
+from consensus.ledger.features.hosted import SetListed, for_hosted
+from consensus.ledger.features.services import (
     BeginDelete,
     ForgetService,
     NodeSource,

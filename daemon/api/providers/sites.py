@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_sites import PutSite, RemoveSite, SiteRecord, for_sites, invalid_field
+from consensus.ledger.features.sites import PutSite, RemoveSite, SiteRecord, for_sites, invalid_field
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import math
 
-from consensus.ledger import ledger_vault
-from consensus.ledger.ledger_vault import DeleteEntry, PutEntry, ReplaceVault, for_vault
+from consensus.ledger.features import vault as ledger_vault
+from consensus.ledger.features.vault import DeleteEntry, PutEntry, ReplaceVault, for_vault
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services

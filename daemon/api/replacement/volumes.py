@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     AppVolumes,
     BeginOperation,

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger.ledger_moves import FailMove, Phase
+from consensus.ledger.features.moves import FailMove, Phase
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services

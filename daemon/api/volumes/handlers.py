@@ -10,8 +10,7 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.ledger_volumes import NAME
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     BeginOperation,
     DiscardLeftovers,
@@ -20,6 +19,7 @@ from consensus.ledger.volume_records import (
     VolumeChange,
     for_volumes,
 )
+from consensus.ledger.features.volumes import NAME
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import trio
 
+from consensus.ledger.features.volume_records import AppVolumes, Reason
 from consensus.ledger.records import Member
-from consensus.ledger.volume_records import AppVolumes, Reason
 from daemon.api.services import NodeHooks, Progress, Recovery, Services
 from daemon.apps.volumes.mounts import borrowers_of, running_users
 from daemon.apps.volumes.warnings import absence, current_view, drain_obstacle, is_up, specs_of, worst_loss

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.ledger import volume_records as records
-from consensus.ledger.volume_records import AppVolumes, Leftover, OperationKind
+from consensus.ledger.features import volume_records as records
+from consensus.ledger.features.volume_records import AppVolumes, Leftover, OperationKind
 from daemon.apps.volumes.mounts import Borrowers, borrowers_in
 from daemon.apps.volumes.warnings import absence, current_view, is_up, specs_of
 from daemon.base.clock import when

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 import trio
 
+from consensus.ledger.features.autoscale import Autoscale, for_autoscale
 from consensus.ledger.leadership import Term, while_leading
-from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
 from daemon.apps.autoscaling.messages import AUTOSCALING, ReadStatus, Receipt, Report, StatusReply, call_leader
 from daemon.apps.autoscaling.service import autoscaled_apps, wait_for_apps
 from daemon.cluster.core import NodeCore

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 import trio
 
+from consensus.ledger.features.domains import AddDomain, for_domains
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_domains import AddDomain, for_domains
 from daemon.apps.domains.ownership import CLAIM_S, domain_conflict, public_names
 from daemon.base.clock import deadline_in
 from mesh.errors import ConflictError, FreecloudError

@@ -10,8 +10,8 @@ import trio
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from consensus.ledger.features.domains import Order, SetChallenge, for_domains
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_domains import Order, SetChallenge, for_domains
 from consensus.ledger.ledger_entries import Entry, PutSecret
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.apps.dns import PREFIX as DNS_PREFIX

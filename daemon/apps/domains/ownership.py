@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from consensus.ledger.ledger_domains import (
+from consensus.ledger.features.domains import (
     DOMAINS_MAX,
     AddDomain,
     Change,

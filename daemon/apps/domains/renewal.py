@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable, Mapping
 
-from consensus.ledger.ledger_domains import (
+from consensus.ledger.features.domains import (
     ATTEMPTS_KEPT,
     RATE_LIMITED,
     BeginAttempt,

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 
 import trio
 
+from consensus.ledger.features.domains import BeginAttempt, NodeSettings, SetNode, for_domains
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_domains import BeginAttempt, NodeSettings, SetNode, for_domains
 from consensus.ledger.ledger_entries import Entry, RemoveSecret
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.apps.dns import PREFIX as DNS_PREFIX

@@ -10,7 +10,7 @@ from typing import Any
 
 import trio
 
-from consensus.ledger.ledger_packages import FILES_MAX, LockedFile, PackageLock
+from consensus.ledger.features.packages import FILES_MAX, LockedFile, PackageLock
 from daemon.apps.packages.errors import DISABLED, UNKNOWN, UNREACHABLE
 from daemon.base.children import spawn
 from daemon.config.network_settings import NO_MIRROR

@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from consensus.ledger.ledger_packages import PackageLock, is_valid
+from consensus.ledger.features.packages import PackageLock, is_valid
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.apps.packages.choice import PACKAGE_NAMES, TITLES
 from daemon.apps.packages.errors import CANNOT_BE_HAD, DISABLED

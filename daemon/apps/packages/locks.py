@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger_packages import LOCKS, PackageLock, PutLock, for_packages
+from consensus.ledger.features.packages import LOCKS, PackageLock, PutLock, for_packages
 from consensus.ledger.records import Assignment
 from daemon.apps.packages.channel import PLATFORMS, RESOLVE_S, Channel
 from daemon.base.clock import deadline_in, wall_ms

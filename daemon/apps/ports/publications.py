@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import count
 
-from consensus.ledger.ledger_ports import live_releases
+from consensus.ledger.features.ports import live_releases
 from consensus.ledger.ledger_state import LedgerState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

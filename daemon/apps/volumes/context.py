@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
+from consensus.ledger.features.volume_records import AppVolumes, VolumeChange, for_volumes
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.volume_records import AppVolumes, VolumeChange, for_volumes
 from daemon.apps.volumes.repositories import Repositories
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore

@@ -7,7 +7,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.volume_records import Reason
+from consensus.ledger.features.volume_records import Reason
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.operations import Operations
 from daemon.apps.volumes.snapshots import Snapshots

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.volume_records import Leftover, Reason, Tidied
+from consensus.ledger.features.volume_records import Leftover, Reason, Tidied
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.programs import Programs

@@ -12,8 +12,8 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_runs import RunState
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.runs import RunState
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     AdvanceOperation,
     AppVolumes,

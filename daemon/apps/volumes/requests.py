@@ -7,8 +7,7 @@ import secrets
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from consensus.ledger.ledger_volumes import NAME
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     AppVolumes,
     BeginOperation,
     OperationKind,
@@ -16,6 +15,7 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     VolumeSnapshot,
 )
+from consensus.ledger.features.volumes import NAME
 from daemon.apps.volumes.mounts import borrowers_of
 from daemon.apps.volumes.warnings import absence, is_up, specs_of
 from daemon.base.sizes import format_size

@@ -8,7 +8,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from consensus.ledger.volume_records import AppVolumes, Reason, SnapshotPart
+from consensus.ledger.features.volume_records import AppVolumes, Reason, SnapshotPart
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (

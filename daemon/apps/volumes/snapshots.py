@@ -9,7 +9,15 @@ from math import inf
 
 import trio
 
-from consensus.ledger.volume_records import AppVolumes, Ownership, Phase, Reason, RecordSnapshot, SnapshotPart, Volume
+from consensus.ledger.features.volume_records import (
+    AppVolumes,
+    Ownership,
+    Phase,
+    Reason,
+    RecordSnapshot,
+    SnapshotPart,
+    Volume,
+)
 from daemon.apps.volumes.context import VolumeContext
 from daemon.base.clock import wall_ms
 from mesh.backoff import delay_s

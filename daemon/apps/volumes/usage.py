@@ -8,8 +8,8 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.ledger_volumes import TEXT_CHARACTERS_MAX
-from consensus.ledger.volume_records import AppVolumes, ReportVolumes
+from consensus.ledger.features.volume_records import AppVolumes, ReportVolumes
+from consensus.ledger.features.volumes import TEXT_CHARACTERS_MAX
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import ConflictError, FreecloudError, OutcomeUnknown, UnavailableError

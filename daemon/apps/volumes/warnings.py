@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import trio
 
+from consensus.ledger.features.volume_records import AppVolumes, Leftover, OperationKind, Volume
 from consensus.ledger.records import MemberStatus
-from consensus.ledger.volume_records import AppVolumes, Leftover, OperationKind, Volume
 from consensus.ledger.voters import is_stopping
 from daemon.apps.volumes.mounts import borrowers_of, running_users
 from daemon.base.advice import symptom

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.ledger.ledger_domains import AddDomain, for_domains
+from consensus.ledger.features.domains import AddDomain, for_domains
 from daemon.apps.domains.ownership import appless_domains, custom_domains
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterator
 
-from consensus.ledger.ledger_packages import LOCKS, PackageLock, PutLock, for_packages
+from consensus.ledger.features.packages import LOCKS, PackageLock, PutLock, for_packages
 from daemon.apps.packages.locks import used_locks
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text, required

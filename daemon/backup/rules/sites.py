@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from consensus.ledger.ledger_sites import PutSite, SiteRecord, for_sites
+from consensus.ledger.features.sites import PutSite, SiteRecord, for_sites
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, required
 from daemon.backup.target import commit

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterator
 
+from consensus.ledger.features.vault import RestoreVault, for_vault
 from consensus.ledger.ledger_entries import PutSecret
-from consensus.ledger.ledger_vault import RestoreVault, for_vault
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, as_text, required
 from daemon.backup.target import commit, listed

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 import trio
 
-from consensus.ledger.volume_records import for_volumes
+from consensus.ledger.features.volume_records import for_volumes
 from daemon.apps.volumes.requests import plan_removal
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from consensus.ledger.features.volume_records import Reason
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.volume_records import Reason
 from daemon.apps.projects.databases import outside_users, project_databases
 from scheduler.manifest.manifest import Manifest
 from scheduler.shared_databases import BUILT_IN, database_name

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
-from consensus.ledger.volume_records import for_volumes
+from consensus.ledger.features.volume_records import for_volumes
 from daemon.apps.projects.archives import is_within, part_of
 from daemon.apps.volumes.requests import plan_import
 from daemon.apps.volumes.warnings import current_view

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from consensus.ledger.features.volume_records import AppVolumes
+from consensus.ledger.features.volume_retention import outlasts
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.volume_records import AppVolumes
-from consensus.ledger.volume_retention import outlasts
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose
 from daemon.apps.projects.databases import outside_users
 from daemon.apps.projects.members import members_of

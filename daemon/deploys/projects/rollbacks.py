@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from consensus.ledger.volume_records import for_volumes
+from consensus.ledger.features.volume_records import for_volumes
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp
 from daemon.apps.projects.databases import project_databases
 from daemon.apps.volumes.requests import plan_restore

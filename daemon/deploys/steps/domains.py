@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain
+from consensus.ledger.features.domains import DOMAINS_MAX, AddDomain
 from daemon.apps.domains.ownership import appless_domains, custom_domains, domain_conflict, public_names
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 import trio
 
-from consensus.ledger.ledger_runs import RunRecord
+from consensus.ledger.features.runs import RunRecord
 from consensus.ledger.records import App, Assignment, ReleaseState
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline

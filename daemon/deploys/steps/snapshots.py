@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger.volume_records import AppVolumes, Reason
+from consensus.ledger.features.volume_records import AppVolumes, Reason
 from daemon.apps.volumes.mounts import check_sharing
 from daemon.apps.volumes.warnings import absence, current_view, is_up, release_notices, specs_of
 from daemon.base.clock import deadline_in

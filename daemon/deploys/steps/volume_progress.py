@@ -7,7 +7,7 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.volume_records import BeginOperation, OperationKind, Outcome, Phase, Reason
+from consensus.ledger.features.volume_records import BeginOperation, OperationKind, Outcome, Phase, Reason
 from daemon.apps.volumes.mounts import running_users
 from daemon.apps.volumes.warnings import current_view, specs_of
 from daemon.base.clock import deadline_in

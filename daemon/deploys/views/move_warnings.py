@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_moves import Phase
+from consensus.ledger.features.moves import Phase
 from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import wall_ms
 

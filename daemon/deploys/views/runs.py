@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_runs import RunRecord, RunState
+from consensus.ledger.features.runs import RunRecord, RunState
 from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import wall_ms, when
 from daemon.documents.apps import CronJob, Run

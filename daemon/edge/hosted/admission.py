@@ -6,8 +6,8 @@ import re
 import secrets
 from dataclasses import replace
 
+from consensus.ledger.features.hosted import LISTED_MAX, AdmitHosted, for_hosted
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_hosted import LISTED_MAX, AdmitHosted, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, HostedNode, Labels, Member, MemberStatus
 from daemon.cluster.membership import HOSTED_LABEL, SLEEPS_LABEL

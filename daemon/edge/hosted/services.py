@@ -8,14 +8,14 @@ from __future__ import annotations
 import secrets
 from dataclasses import replace
 
-from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_entries import RemoveMember
-from consensus.ledger.ledger_services import (
+from consensus.ledger.features.services import (
     AdmitService,
     ReserveService,
     ServiceRecord,
     for_services,
 )
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
 from daemon.edge.hosted import IDENTITY, MEMBERS, UNKNOWN_URL

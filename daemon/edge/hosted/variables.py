@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from consensus.ledger.ledger_hosted import LISTED_MAX
+from consensus.ledger.features.hosted import LISTED_MAX
 from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.edge.hosted.envelope import invalid, unwrap, wrap
 from mesh.dataclass import dataclass

@@ -9,8 +9,8 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.traffic import BYTES_MAX, CountTraffic, for_traffic
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_traffic import BYTES_MAX, CountTraffic, for_traffic
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import deadline_in
 from daemon.cluster.allowances import allowance_bytes

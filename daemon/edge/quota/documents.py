@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from consensus.ledger.features.traffic import NEVER_COUNTED
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_traffic import NEVER_COUNTED
 from daemon.base.clock import wall_ms, when
 from daemon.cluster import allowances
 from daemon.cluster.allowances import shortages

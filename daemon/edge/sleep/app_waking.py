@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import trio
 
+from consensus.ledger.features.autoscale import Autoscale, for_autoscale
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
 from mesh.errors import ConflictError
 
 ATTEMPT_S = 3.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from consensus.ledger.ledger_sleep import NEVER_SLEPT, Phase
+from consensus.ledger.features.sleep import NEVER_SLEPT, Phase
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
 from daemon.base.clock import wall_ms, when

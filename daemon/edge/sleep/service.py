@@ -12,9 +12,9 @@ from math import inf
 
 import trio
 
+from consensus.ledger.features.sleep import NEVER_SLEPT, Phase, SleepRecord, for_sleep
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import Entry, MarkOut
-from consensus.ledger.ledger_sleep import NEVER_SLEPT, Phase, SleepRecord, for_sleep
 from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews

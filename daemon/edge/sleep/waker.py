@@ -10,7 +10,7 @@ from collections.abc import Collection
 from math import inf
 from typing import Literal
 
-from consensus.ledger.ledger_sleep import (
+from consensus.ledger.features.sleep import (
     NEVER_SLEPT,
     FailWake,
     FallAsleep,

@@ -10,7 +10,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_standalone import Contents
+from consensus.ledger.features.standalone import Contents
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.edge.standalone.folder import FolderWriter

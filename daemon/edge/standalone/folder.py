@@ -7,7 +7,7 @@ from typing import Protocol
 
 import trio
 
-from consensus.ledger.ledger_standalone import SavedObject
+from consensus.ledger.features.standalone import SavedObject
 from daemon.edge.standalone.index import INDEX_NAME, name_of, names_in
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
 

@@ -12,8 +12,8 @@ from dataclasses import field
 
 from blake3 import blake3
 
-from consensus.ledger.ledger_packages import PackageLock
-from consensus.ledger.ledger_standalone import SavedObject
+from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.standalone import SavedObject
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, ProtocolError, RefusedError, UpgradeNeeded
 from mesh.names import MeshId, NodeId

@@ -13,7 +13,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_standalone import Contents, ForgetFolder, RecordContents, for_standalone
+from consensus.ledger.features.standalone import Contents, ForgetFolder, RecordContents, for_standalone
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.edge.standalone.build_collector import BuildCollector, describe

@@ -11,8 +11,8 @@ from pathlib import Path
 import trio
 from blake3 import blake3
 
-from consensus.ledger.ledger_packages import PackageLock
-from consensus.ledger.ledger_standalone import SavedObject
+from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.standalone import SavedObject
 from daemon.base.changes import ChangeSignal
 from daemon.edge.standalone.downloads import Downloads
 from daemon.edge.standalone.index import INDEX_NAME, NAME_BYTES, REFUSED, Index, names_in, open_index, open_part

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from consensus.ledger.ledger_standalone import Folder
+from consensus.ledger.features.standalone import Folder
 from consensus.ledger.ledger_state import LedgerState
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed

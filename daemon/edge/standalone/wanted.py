@@ -7,7 +7,7 @@ from dataclasses import field
 
 from blake3 import blake3
 
-from consensus.ledger.ledger_packages import PackageLock
+from consensus.ledger.features.packages import PackageLock
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.packages.locks import key_prefix
 from daemon.edge.untrusted.order_contents import orders_for

@@ -52,7 +52,7 @@ from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 
 if TYPE_CHECKING:
-    from consensus.ledger.ledger_packages import PackageLock
+    from consensus.ledger.features.packages import PackageLock
     from daemon.apps.packages.channel import Channel
     from daemon.apps.packages.environments import FindLock
     from daemon.edge.standalone.build_server import BuildServer

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.features.hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
-from consensus.ledger.ledger_hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.records import Member
 from daemon.cluster.membership import members_for_untrusted
 from daemon.documents.nodes import NodeState

@@ -11,8 +11,8 @@ from functools import partial
 
 import trio
 
+from consensus.ledger.features.sleep import NEVER_SLEPT, LastReport
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_sleep import NEVER_SLEPT, LastReport
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.views import MemberViews
 from daemon.edge.untrusted.following import Follower

@@ -6,8 +6,8 @@ import re
 from dataclasses import replace
 from typing import Any
 
-from consensus.ledger.ledger_standalone import ForgetFolder, for_standalone
-from consensus.ledger.ledger_vault import DeleteEntry, for_vault
+from consensus.ledger.features.standalone import ForgetFolder, for_standalone
+from consensus.ledger.features.vault import DeleteEntry, for_vault
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline

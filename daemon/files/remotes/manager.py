@@ -16,7 +16,7 @@ from math import inf
 import trio
 
 from consensus.groups.service import Groups
-from consensus.ledger.ledger_vault import VaultEntry
+from consensus.ledger.features.vault import VaultEntry
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.remotes import Remote, RemoteProgress

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from typing import Any
 
-from consensus.ledger.ledger_standalone import Folder, SetFolder, for_standalone
+from consensus.ledger.features.standalone import Folder, SetFolder, for_standalone
 from consensus.ledger.records import Member
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline

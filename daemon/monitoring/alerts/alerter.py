@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import field, replace
 from math import inf
 
-from consensus.ledger.ledger_alerts import (
+from consensus.ledger.features.alerts import (
     DESTINATIONS_MAX,
     OPEN_MAX,
     OPENING_DROPPED,

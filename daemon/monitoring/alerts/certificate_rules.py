@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from consensus.ledger.ledger_domains import Order
+from consensus.ledger.features.domains import Order
 from daemon.apps.domains.renewal import HOUR_MS, Issued, cure
 from daemon.base.clock import when
 from daemon.monitoring.alerts.findings import (

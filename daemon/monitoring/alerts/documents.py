@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Literal
 
-from consensus.ledger import ledger_alerts
-from consensus.ledger.ledger_alerts import AlertRecord
+from consensus.ledger.features import alerts as ledger_alerts
+from consensus.ledger.features.alerts import AlertRecord
 from daemon.base.advice import advice_for_down_node
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore

@@ -6,7 +6,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
+from consensus.ledger.features.alerts import AlertRecord, for_alerts
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import live_members

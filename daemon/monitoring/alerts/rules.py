@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
 from consensus.layout.table import COPIES
-from consensus.ledger.ledger_runs import RunState
+from consensus.ledger.features.runs import RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
 from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.ledger.volume_records import AppVolumes, Reason
+from consensus.ledger.features.volume_records import AppVolumes, Reason
 from daemon.apps.volumes.warnings import DRAIN_STUCK, FULL, NODE_DOWN, PROBLEM, is_up, volume_warnings
 from daemon.base.clock import when
 from daemon.monitoring.alerts.findings import CRITICAL, PATIENT, SNAPSHOT_OVERDUE, WARNING, Finding, Observation

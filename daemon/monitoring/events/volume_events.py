@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from consensus.ledger.ledger_volumes import VolumesState
-from consensus.ledger.volume_records import AppVolumes, OperationKind, Reason, VolumeOperation
+from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Reason, VolumeOperation
+from consensus.ledger.features.volumes import VolumesState
 from mesh.names import NodeId
 
 WORDS = {

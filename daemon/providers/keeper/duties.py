@@ -9,7 +9,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.ledger_vault import VaultEntry
+from consensus.ledger.features.vault import VaultEntry
 from daemon.base.children import Child, Message
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore

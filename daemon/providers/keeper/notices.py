@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from consensus.ledger.features.vault import VaultEntry
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_vault import VaultEntry
 from daemon.base.clock import wall_ms
 from daemon.providers.keeper import RESTORED_LOGIN
 from scheduler.providers import remote_entries

@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanage
 
 import trio
 
-from consensus.ledger.volume_records import Ownership
+from consensus.ledger.features.volume_records import Ownership
 from mesh.errors import DeadlineError, FailedError
 from scheduler.volumes.repository import Repository
 from scheduler.volumes.tools.model import Program

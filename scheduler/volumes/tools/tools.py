@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from consensus.ledger.volume_records import Ownership
+from consensus.ledger.features.volume_records import Ownership
 from mesh.errors import DeadlineError, MissingError, UsageError
 from scheduler.containers.model import IMAGE_FOLDER
 from scheduler.runtimes.procfs import boot_id

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from consensus.ledger.features.hosted import HOSTED_LEVEL, AdmitHosted, SetListed, for_hosted
 from consensus.ledger.leader_duties import Duties
 from consensus.ledger.ledger_entries import ChangeMember, Done, RaiseFeatureLevel, RemoveMember, Result
 from consensus.ledger.ledger_facts import SNAPSHOT, Snapshot
-from consensus.ledger.ledger_hosted import HOSTED_LEVEL, AdmitHosted, SetListed, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
 from storage.replication.placement import untrusted_in

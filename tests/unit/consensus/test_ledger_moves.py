@@ -7,12 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_entries import PutRelease, RaiseFeatureLevel, RemoveApp, SetApp
-from consensus.ledger.ledger_moves import ABORTED, MOVING, BeginMove, FailMove, FinishMove, RenewMove, for_moves
-from consensus.ledger.ledger_ports import with_ports
-from consensus.ledger.ledger_runs import SwitchApp, for_runs
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import (
+from consensus.ledger.features.moves import ABORTED, MOVING, BeginMove, FailMove, FinishMove, RenewMove, for_moves
+from consensus.ledger.features.ports import with_ports
+from consensus.ledger.features.postgres_records import (
     LEVEL,
     BeginDatabase,
     ChangeDatabase,
@@ -22,6 +19,9 @@ from consensus.ledger.postgres_records import (
     Server,
     for_postgres,
 )
+from consensus.ledger.features.runs import SwitchApp, for_runs
+from consensus.ledger.ledger_entries import PutRelease, RaiseFeatureLevel, RemoveApp, SetApp
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
 from tests.unit.consensus.test_ledger_state import Script, code, member, release
 

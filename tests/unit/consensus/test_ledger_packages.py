@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_packages
+from consensus.ledger.features import packages as ledger_packages
+from consensus.ledger.features.packages import LOCKS_LEVEL, LockedFile, PackageLock, PutLock, for_packages
 from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel
-from consensus.ledger.ledger_packages import LOCKS_LEVEL, LockedFile, PackageLock, PutLock, for_packages
 from consensus.ledger.ledger_state import LedgerState
 from tests.unit.consensus.test_ledger_state import Script, code, member
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_ports
+from consensus.ledger.features import ports as ledger_ports
+from consensus.ledger.features.ports import PART, PORTS, PORTS_LEVEL, WithPorts, live_releases, with_ports
+from consensus.ledger.features.runs import ReplaceRelease, RestoreRelease, SwitchApp, for_runs
 from consensus.ledger.ledger_entries import LEDGER, ForPart, PutRelease, RaiseFeatureLevel, RemoveApp, SetApp
-from consensus.ledger.ledger_ports import PART, PORTS, PORTS_LEVEL, WithPorts, live_releases, with_ports
-from consensus.ledger.ledger_runs import ReplaceRelease, RestoreRelease, SwitchApp, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, ReleaseState
 from mesh.port_keys import UDP, UDP_LEVEL

@@ -6,11 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_postgres
-from consensus.ledger.ledger_entries import Admit, ForPart, OpenSession, RaiseFeatureLevel, RemoveMember
-from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import (
+from consensus.ledger.features import postgres as ledger_postgres
+from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.postgres_records import (
     LEVEL,
     PART,
     STAR_LEVEL,
@@ -33,6 +31,8 @@ from consensus.ledger.postgres_records import (
     Step,
     for_postgres,
 )
+from consensus.ledger.ledger_entries import Admit, ForPart, OpenSession, RaiseFeatureLevel, RemoveMember
+from consensus.ledger.ledger_state import LedgerState
 from mesh.errors import DamagedError
 from tests.unit.consensus.test_ledger_state import Script, code, member
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from consensus.ledger.features.runs import PlaceRun, RestoreRelease, for_runs
+from consensus.ledger.features.vault import PutEntry, RestoreVault, VaultEntry, for_vault
 from consensus.ledger.ledger_entries import PutRelease, RaiseFeatureLevel
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
-from consensus.ledger.ledger_runs import PlaceRun, RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_vault import PutEntry, RestoreVault, VaultEntry, for_vault
 from consensus.ledger.records import App, Release, ReleaseState
 from tests.unit.consensus.test_ledger_state import HOUR, NOW, Script, code, member
 

@@ -6,11 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_services
-from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel, RemoveMember, Result
-from consensus.ledger.ledger_facts import Context
-from consensus.ledger.ledger_hosted import AdmitHosted, for_hosted
-from consensus.ledger.ledger_services import (
+from consensus.ledger.features import services as ledger_services
+from consensus.ledger.features.hosted import AdmitHosted, for_hosted
+from consensus.ledger.features.services import (
     LEASE_MS,
     SERVICES,
     SERVICES_LEVEL,
@@ -24,6 +22,8 @@ from consensus.ledger.ledger_services import (
     ServiceRecord,
     for_services,
 )
+from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel, RemoveMember, Result
+from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
 from daemon.edge.hosted.notices import hosted_warnings

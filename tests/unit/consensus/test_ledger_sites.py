@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_sites
+from consensus.ledger.features import sites as ledger_sites
+from consensus.ledger.features.sites import SITES_LEVEL, PutSite, RemoveSite, SiteRecord, for_sites
 from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel, Result
 from consensus.ledger.ledger_facts import SNAPSHOT, Snapshot
-from consensus.ledger.ledger_sites import SITES_LEVEL, PutSite, RemoveSite, SiteRecord, for_sites
 from consensus.ledger.ledger_state import LedgerState
 from tests.unit.consensus.test_ledger_state import Script, code, member
 

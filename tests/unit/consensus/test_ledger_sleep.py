@@ -5,8 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from consensus.ledger.ledger_entries import ForPart, MarkSeen, RaiseFeatureLevel, RemoveMember
-from consensus.ledger.ledger_sleep import (
+from consensus.ledger.features.sleep import (
     NEVER_SLEPT,
     PART,
     REPORT_BYTES_MAX,
@@ -19,6 +18,7 @@ from consensus.ledger.ledger_sleep import (
     StartWaking,
     for_sleep,
 )
+from consensus.ledger.ledger_entries import ForPart, MarkSeen, RaiseFeatureLevel, RemoveMember
 from consensus.ledger.ledger_state import LedgerState
 from daemon.cluster.allowances import shared_hours
 from daemon.edge.quota import documents

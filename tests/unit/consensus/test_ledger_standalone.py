@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.ledger_entries import RemoveMember
-from consensus.ledger.ledger_standalone import (
+from consensus.ledger.features.standalone import (
     STANDALONE_LEVEL,
     Contents,
     Folder,
@@ -15,6 +14,7 @@ from consensus.ledger.ledger_standalone import (
     SetFolder,
     for_standalone,
 )
+from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.ledger_state import LedgerState
 from tests.unit.consensus.test_ledger_sleep import NODE, with_box
 from tests.unit.consensus.test_ledger_state import code, member

@@ -9,10 +9,8 @@ import pytest
 import trio
 
 from cli.commands.node_traffic import traffic_fields
-from consensus.ledger.ledger_entries import ForPart, RemoveMember
-from consensus.ledger.ledger_hosted import AdmitHosted, for_hosted
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_traffic import (
+from consensus.ledger.features.hosted import AdmitHosted, for_hosted
+from consensus.ledger.features.traffic import (
     BYTES_MAX,
     BYTES_PER_MS_MAX,
     PART,
@@ -21,6 +19,8 @@ from consensus.ledger.ledger_traffic import (
     SetAllowance,
     for_traffic,
 )
+from consensus.ledger.ledger_entries import ForPart, RemoveMember
+from consensus.ledger.ledger_state import LedgerState
 from daemon.api.cluster.allowances import parse_allowance
 from daemon.cluster import allowances
 from daemon.edge.quota import documents

@@ -8,10 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from consensus.ledger.ledger_entries import ForPart
-from consensus.ledger.ledger_facts import SNAPSHOT, Snapshot
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_vault import (
+from consensus.ledger.features.vault import (
     ENTRIES_MAX,
     PART,
     RECORD_BYTES_MAX,
@@ -21,6 +18,9 @@ from consensus.ledger.ledger_vault import (
     VaultEntry,
     for_vault,
 )
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_facts import SNAPSHOT, Snapshot
+from consensus.ledger.ledger_state import LedgerState
 from daemon.providers.vault import open_as_keeper, open_with_key
 from scheduler.providers.credential import Credential
 from tests.tiers import sized

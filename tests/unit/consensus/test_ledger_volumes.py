@@ -6,9 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_volumes
-from consensus.ledger.ledger_entries import RemoveApp
-from consensus.ledger.volume_records import (
+from consensus.ledger.features import volumes as ledger_volumes
+from consensus.ledger.features.volume_records import (
     AbortOperation,
     AddVolume,
     AdvanceOperation,
@@ -24,7 +23,8 @@ from consensus.ledger.volume_records import (
     VolumeOperation,
     for_volumes,
 )
-from consensus.ledger.volume_retention import DAY_MS, outlasts
+from consensus.ledger.features.volume_retention import DAY_MS, outlasts
+from consensus.ledger.ledger_entries import RemoveApp
 from tests.sim.volumes import APP, NAME, World
 from tests.unit.consensus.test_ledger_state import Script, code
 

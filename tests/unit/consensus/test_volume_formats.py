@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     VOLUMES,
     AppVolumes,
     Ownership,

@@ -17,16 +17,16 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from consensus.ledger.ledger_domains import Domain, DomainsSnapshot
+from consensus.ledger.features.domains import Domain, DomainsSnapshot
+from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.postgres_records import Database, PostgresSnapshot, Server
+from consensus.ledger.features.runs import AppRuns
+from consensus.ledger.features.sites import SiteRecord
+from consensus.ledger.features.vault import VaultSnapshot
+from consensus.ledger.features.volume_records import AppVolumes, VolumesSnapshot
 from consensus.ledger.ledger_facts import Facts
-from consensus.ledger.ledger_packages import PackageLock
-from consensus.ledger.ledger_runs import AppRuns
-from consensus.ledger.ledger_sites import SiteRecord
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.ledger_vault import VaultSnapshot
-from consensus.ledger.postgres_records import Database, PostgresSnapshot, Server
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
-from consensus.ledger.volume_records import AppVolumes, VolumesSnapshot
 from daemon.api.backup.backup import backup_context
 from daemon.backup import saving
 from daemon.backup.rules import old_nodes, public_buckets, remotes

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from consensus.ledger.features.postgres_records import BeginDatabase, Database, PutDatabase
 from consensus.ledger.ledger_entries import PutRelease
-from consensus.ledger.postgres_records import BeginDatabase, Database, PutDatabase
 from consensus.ledger.records import Release
 from daemon.apps.projects.checkpoints import Checkpoint, SavedDatabase
 from daemon.apps.projects.databases import project_databases

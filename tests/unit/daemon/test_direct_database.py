@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
+from consensus.ledger.features.postgres_records import Database
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.postgres_records import Database
 from consensus.ledger.records import Release
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.edge.untrusted.order_contents import orders_for

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from consensus.ledger.features.hosted import HOSTED_LEVEL, SetListed, for_hosted
 from consensus.ledger.ledger_entries import Admit, RemoveMember
-from consensus.ledger.ledger_hosted import HOSTED_LEVEL, SetListed, for_hosted
 from daemon.cluster.membership import load_mesh_file, save_mesh_file
 from daemon.config.home import Home
 from daemon.edge.hosted.admission import public_addresses

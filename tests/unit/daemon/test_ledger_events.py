@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from consensus.ledger.features.runs import PlaceRun, for_runs
 from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut, PutRelease
-from consensus.ledger.ledger_runs import PlaceRun, for_runs
 from consensus.ledger.records import Release
 from daemon.monitoring.events.ledger_events import LedgerEvents
 from mesh.levels import MINIMUM_LEVEL

@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from consensus.ledger.ledger_sleep import Phase, SleepRecord, for_sleep
+from consensus.ledger.features.sleep import Phase, SleepRecord, for_sleep
 from daemon.edge.sleep.idleness import CALL_EVERY_S, CALL_S, Idleness, Usage
 from daemon.edge.sleep.waker import RELAY_AFTER_S, SLEEP_EVERY_S, SLEEPS_BURST, RelayNeed
 from mesh.names import NodeId

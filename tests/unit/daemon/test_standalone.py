@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 import trio
 
-from consensus.ledger.ledger_standalone import Contents, SavedObject
+from consensus.ledger.features.standalone import Contents, SavedObject
 from daemon.base.changes import ChangeSignal
 from daemon.edge.hosted.startup import read_variables
 from daemon.edge.standalone import index as layout

@@ -9,7 +9,7 @@ from unittest.mock import MagicMock
 import msgpack
 import pytest
 
-from consensus.ledger.postgres_records import Database
+from consensus.ledger.features.postgres_records import Database
 from consensus.ledger.records import ReleaseState
 from daemon.edge.untrusted.held_orders import HeldOrders
 from daemon.edge.untrusted.order_contents import orders_for

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.ledger.ledger_domains import AddDomain, for_domains
+from consensus.ledger.features.domains import AddDomain, for_domains
+from consensus.ledger.features.runs import RestartApp, SwitchApp, for_runs
 from consensus.ledger.ledger_entries import Assign, RaiseFeatureLevel
-from consensus.ledger.ledger_runs import RestartApp, SwitchApp, for_runs
 from consensus.ledger.records import ReleaseState
 from daemon.apps.domains.ownership import custom_domains
 from daemon.deploys.url_restarts import CERTIFICATE_S, SETTLE_S, TURN_S, restart_delay, restartable

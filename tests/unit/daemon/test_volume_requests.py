@@ -6,11 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.ledger.ledger_entries import Done, RemoveApp
-from consensus.ledger.ledger_facts import Context
-from consensus.ledger.ledger_volumes import LEVEL, VolumesState
-from consensus.ledger.records import MemberStatus
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     VOLUMES,
     AbortOperation,
     AddVolume,
@@ -21,6 +17,10 @@ from consensus.ledger.volume_records import (
     ReportVolumes,
     SnapshotPart,
 )
+from consensus.ledger.features.volumes import LEVEL, VolumesState
+from consensus.ledger.ledger_entries import Done, RemoveApp
+from consensus.ledger.ledger_facts import Context
+from consensus.ledger.records import MemberStatus
 from daemon.api.volumes.views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import release_notices, volume_warnings

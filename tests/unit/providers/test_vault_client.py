@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from cli.providers.vault import DAY_MS, describe_rotation
-from consensus.ledger.ledger_vault import PutEntry, for_vault
+from consensus.ledger.features.vault import PutEntry, for_vault
 from daemon.providers.vault import (
     create_vault,
     open_as_keeper,

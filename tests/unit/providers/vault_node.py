@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 import trio
 
+from consensus.ledger.features.vault import VAULT_LEVEL
 from consensus.ledger.ledger_entries import Admit, Done, Entry, RaiseFeatureLevel, Refused, RemoveMember
-from consensus.ledger.ledger_vault import VAULT_LEVEL
 from consensus.ledger.records import Member
 from daemon.api.providers import vault as routes
 from daemon.client import Client

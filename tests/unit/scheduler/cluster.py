@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 from consensus.ledger.apply_table import APPLY
+from consensus.ledger.features.runs import Runs
 from consensus.ledger.ledger_entries import (
     Assign,
     ChangeMember,
@@ -22,7 +23,6 @@ from consensus.ledger.ledger_entries import (
     Unassign,
 )
 from consensus.ledger.ledger_facts import Context, Facts
-from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.records import Assignment, BootMark, Member, MemberStatus, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from consensus.ledger.features.runs import ReplaceRelease, for_runs
 from consensus.ledger.ledger_entries import ChangeMember, Done, RaiseFeatureLevel
-from consensus.ledger.ledger_runs import ReplaceRelease, for_runs
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import ConflictError, MissingError, UsageError
 from scheduler.manifest.app_yaml import AppYaml

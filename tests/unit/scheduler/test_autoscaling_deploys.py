@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger.ledger_autoscale import (
+from consensus.ledger.features.autoscale import (
     CHANGES_KEPT,
     PART,
     REASON_CHARACTERS_MAX,

@@ -10,7 +10,7 @@ from math import nan
 
 import pytest
 
-from consensus.ledger.ledger_autoscale import AUTOSCALE_LEVEL, Autoscale, AutoscaleState, for_autoscale
+from consensus.ledger.features.autoscale import AUTOSCALE_LEVEL, Autoscale, AutoscaleState, for_autoscale
 from consensus.ledger.ledger_entries import Done
 from consensus.ledger.ledger_facts import Context
 from consensus.ledger.records import MeshRecord, ReleaseState

@@ -8,8 +8,8 @@ from math import inf
 import pytest
 import trio
 
+from consensus.ledger.features.runs import RestartApp, for_runs
 from consensus.ledger.ledger_entries import RemoveApp
-from consensus.ledger.ledger_runs import RestartApp, for_runs
 from consensus.ledger.records import MeshRecord, ReleaseState
 from daemon.version import FEATURE_LEVEL
 from mesh.names import MeshId

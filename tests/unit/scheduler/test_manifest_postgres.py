@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.postgres_records import Database
+from consensus.ledger.features.postgres_records import Database
 from consensus.ledger.records import Release
 from mesh.errors import ManifestError, MissingError, RefusedError
 from scheduler.manifest.drafts import draft_change

@@ -6,8 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_entries import PutRelease, RemoveApp
-from consensus.ledger.ledger_runs import (
+from consensus.ledger.features.runs import (
     RUNS_KEPT_PER_JOB,
     ClaimRun,
     EndRun,
@@ -16,6 +15,7 @@ from consensus.ledger.ledger_runs import (
     RunState,
     for_runs,
 )
+from consensus.ledger.ledger_entries import PutRelease, RemoveApp
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release, ReleaseState
 from mesh.errors import DamagedError

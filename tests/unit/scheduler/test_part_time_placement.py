@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from consensus.ledger.features.volume_records import AppVolumes
 from consensus.ledger.ledger_entries import ScaleApp
 from consensus.ledger.records import ReleaseState
-from consensus.ledger.volume_records import AppVolumes
 from gossip.record import ReplicaHealth
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread

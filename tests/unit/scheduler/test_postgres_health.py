@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_packages import LockedFile
-from consensus.ledger.postgres_records import Keep, Member, Origin, Retired, Server
+from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired, Server
 from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from scheduler.postgres.departures import (

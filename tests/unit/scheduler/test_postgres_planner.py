@@ -7,8 +7,8 @@ from itertools import pairwise
 
 import pytest
 
-from consensus.ledger.ledger_replication import after_step
-from consensus.ledger.postgres_records import Member, Origin, Server, Step
+from consensus.ledger.features.postgres_records import Member, Origin, Server, Step
+from consensus.ledger.features.postgres_replication import after_step
 from mesh.errors import UsageError
 from scheduler.postgres.archive import SEGMENT_BYTES
 from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of

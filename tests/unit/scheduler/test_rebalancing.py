@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.ledger.features.sleep import Phase, SleepRecord
 from consensus.ledger.ledger_entries import Assign, Entry, ScaleApp, Unassign
-from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth
 from mesh.names import NodeId

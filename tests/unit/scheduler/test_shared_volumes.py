@@ -6,10 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_entries import Done, ForPart, RemoveApp
-from consensus.ledger.ledger_facts import Context
-from consensus.ledger.ledger_volumes import SHARING_LEVEL, VolumesState
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     PART,
     VOLUMES,
     AddVolume,
@@ -22,6 +19,9 @@ from consensus.ledger.volume_records import (
     SnapshotPart,
     for_volumes,
 )
+from consensus.ledger.features.volumes import SHARING_LEVEL, VolumesState
+from consensus.ledger.ledger_entries import Done, ForPart, RemoveApp
+from consensus.ledger.ledger_facts import Context
 from daemon.api.volumes.views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.mounts import check_sharing, require_mounts

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_sleep import LastReport, Phase, SleepRecord
+from consensus.ledger.features.sleep import LastReport, Phase, SleepRecord
 from consensus.ledger.records import ReleaseState
 from gossip.members import MemberState
 from scheduler.manifest.manifest import AppKind, Manifest

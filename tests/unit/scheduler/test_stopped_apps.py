@@ -7,8 +7,8 @@ from dataclasses import replace
 import msgpack
 import pytest
 
+from consensus.ledger.features.runs import Runs, RunState, SwitchApp, for_runs
 from consensus.ledger.ledger_entries import RemoveApp
-from consensus.ledger.ledger_runs import Runs, RunState, SwitchApp, for_runs
 from consensus.ledger.records import ReleaseState
 from scheduler.autoscaling.autoscaler import Autoscaler
 from scheduler.manifest.manifest import Autoscaling

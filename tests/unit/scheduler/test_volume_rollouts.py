@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.ledger_runs import EndRun, RunState, for_runs
-from consensus.ledger.volume_records import AppVolumes, Volume
+from consensus.ledger.features.runs import EndRun, RunState, for_runs
+from consensus.ledger.features.volume_records import AppVolumes, Volume
 from gossip.record import ReplicaHealth
 from scheduler.manifest.manifest import Manifest, Resources, VolumeSpec
 from scheduler.planning.model import INSTALLING, WAITING_FOR_VOLUMES

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 import trio
 
+from consensus.ledger.features.volume_records import Ownership
 from consensus.ledger.records import Assignment, Release
-from consensus.ledger.volume_records import Ownership
 from daemon.apps.volumes.rest_server import serve_repository
 from scheduler.agent.replica_plan import plan_of
 from scheduler.containers.model import Mount

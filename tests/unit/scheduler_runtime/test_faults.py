@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger.ledger_runs import RunState
+from consensus.ledger.features.runs import RunState
 from gossip.record import ReplicaHealth
 from mesh.errors import DamagedError
 from mesh.faults import REPORTER

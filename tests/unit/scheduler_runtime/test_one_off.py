@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.ledger.ledger_runs import PlaceRun, RunRecord, RunState, for_runs
+from consensus.ledger.features.runs import PlaceRun, RunRecord, RunState, for_runs
 from scheduler.agent.one_off import LOST
 from scheduler.runtimes.logs import log_path, read_tail
 from scheduler.runtimes.process import ProcessRuntime, read_record

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.ledger.ledger_domains import AddDomain, for_domains
+from consensus.ledger.features.domains import AddDomain, for_domains
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.domains.destinations import destinations, redirect_loops
 from daemon.apps.domains.ownership import domain_conflict, public_names, reconcile_records

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, NodeSettings, SetNode, for_domains
+from consensus.ledger.features.domains import DOMAINS_MAX, AddDomain, DropDomain, NodeSettings, SetNode, for_domains
 from consensus.ledger.ledger_entries import PutRelease, RemoveApp, SetApp
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, Release, ReleaseState

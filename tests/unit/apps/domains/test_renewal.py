@@ -8,7 +8,7 @@ from itertools import pairwise
 
 import pytest
 
-from consensus.ledger.ledger_domains import (
+from consensus.ledger.features.domains import (
     ATTEMPTS_KEPT,
     DOMAINS,
     RATE_LIMITED,

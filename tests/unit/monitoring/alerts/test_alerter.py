@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from consensus.ledger.ledger_alerts import (
+from consensus.ledger.features.alerts import (
     ALERTS_LEVEL,
     DESTINATIONS_MAX,
     OPEN_MAX,

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger import ledger_alerts
-from consensus.ledger.ledger_alerts import ALERTS_LEVEL, OPENING_DUE, OPENING_SENT, PART, AlertRecord, for_alerts
+from consensus.ledger.features import alerts as ledger_alerts
+from consensus.ledger.features.alerts import ALERTS_LEVEL, OPENING_DUE, OPENING_SENT, PART, AlertRecord, for_alerts
 from consensus.ledger.ledger_entries import ForPart, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
 from tests.unit.consensus.test_ledger_state import Script, code, member

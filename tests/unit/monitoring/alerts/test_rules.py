@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consensus.layout.table import PARTITIONS, Layout, Place
-from consensus.ledger.ledger_runs import RUNS, AppRuns, LastStop, RunRecord, RunsSnapshot, RunState
+from consensus.ledger.features.runs import RUNS, AppRuns, LastStop, RunRecord, RunsSnapshot, RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, MemberStatus, Release, ReleaseState
 from daemon.monitoring.alerts import rules

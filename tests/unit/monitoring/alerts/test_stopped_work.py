@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.ledger_domains import Order
+from consensus.ledger.features.domains import Order
 from daemon.apps.domains.renewal import Issued
 from daemon.backup.schedule.problems import Writer, find_problem
 from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success

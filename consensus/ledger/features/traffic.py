@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
+from consensus.ledger.features.sleep import REMOVED_MAX, month_start_ms
 from consensus.ledger.ledger_entries import ForPart, Result
 from consensus.ledger.ledger_facts import Context, Facts, done, missing, refused
-from consensus.ledger.ledger_sleep import REMOVED_MAX, month_start_ms
 from consensus.ledger.records import HostedNode
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError

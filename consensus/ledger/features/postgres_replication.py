@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.postgres_records import ChangeChain, Member, Origin, Server, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Member, Origin, Server, Step
 
 CHAIN_MAX = 3
 

@@ -11,10 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
-from consensus.ledger.ledger_entries import Refused, Result
-from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
-from consensus.ledger.records import MemberStatus
-from consensus.ledger.volume_records import (
+from consensus.ledger.features.volume_records import (
     PART,
     VOLUMES,
     AbortOperation,
@@ -36,7 +33,10 @@ from consensus.ledger.volume_records import (
     VolumeSnapshot,
     VolumesSnapshot,
 )
-from consensus.ledger.volume_retention import PROTECTED, with_retention
+from consensus.ledger.features.volume_retention import PROTECTED, with_retention
+from consensus.ledger.ledger_entries import Refused, Result
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
+from consensus.ledger.records import MemberStatus
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
 

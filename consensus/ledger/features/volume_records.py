@@ -1,4 +1,4 @@
-"""The records and Raft entries for volumes; `ledger_volumes` applies the entries."""
+"""The records and Raft entries for volumes; `volumes` applies the entries."""
 
 from __future__ import annotations
 

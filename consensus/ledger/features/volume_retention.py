@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.volume_records import AppVolumes, Reason
+from consensus.ledger.features.volume_records import AppVolumes, Reason
 
 DAY_MS = 24 * 3600 * 1000
 RECENT, DAYS = 8, 7

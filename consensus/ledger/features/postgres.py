@@ -1,6 +1,6 @@
 """The cluster state for the managed PostgreSQL server: its members, its settings and its databases.
 
-`ledger_replication` has the rules that make failover safe.
+`postgres_replication` has the rules that make failover safe.
 """
 
 from __future__ import annotations
@@ -10,11 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
-from consensus.ledger.ledger_entries import Refused, Result
-from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
-from consensus.ledger.ledger_packages import LockedFile, PackageLock, is_valid
-from consensus.ledger.ledger_replication import after_step
-from consensus.ledger.postgres_records import (
+from consensus.ledger.features.packages import LockedFile, PackageLock, is_valid
+from consensus.ledger.features.postgres_records import (
     LEVEL,
     PART,
     POSTGRES,
@@ -41,6 +38,9 @@ from consensus.ledger.postgres_records import (
     Server,
     Step,
 )
+from consensus.ledger.features.postgres_replication import after_step
+from consensus.ledger.ledger_entries import Refused, Result
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
 from mesh.added_fields import level_of
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId

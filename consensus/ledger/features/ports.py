@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
+from consensus.ledger.features.runs import ReplaceRelease, RestoreRelease, SwitchApp, run_change
 from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, PutRelease, Refused, Result, SetApp
 from consensus.ledger.ledger_facts import Context, Facts, refused, usage
-from consensus.ledger.ledger_runs import ReplaceRelease, RestoreRelease, SwitchApp, run_change
 from consensus.ledger.records import App, ReleaseState
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError

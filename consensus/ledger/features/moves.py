@@ -12,11 +12,8 @@ from dataclasses import replace
 from enum import Enum
 from types import MappingProxyType
 
-from consensus.ledger.ledger_entries import Done, Entry, ForPart, PutRelease, Refused, RemoveApp, Result, SetApp
-from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
-from consensus.ledger.ledger_postgres import PostgresState
-from consensus.ledger.ledger_runs import ReplaceRelease, RestoreRelease, Runs, SwitchApp, for_runs, run_change
-from consensus.ledger.postgres_records import (
+from consensus.ledger.features.postgres import PostgresState
+from consensus.ledger.features.postgres_records import (
     LEVEL,
     POSTGRES,
     BeginDatabase,
@@ -25,6 +22,9 @@ from consensus.ledger.postgres_records import (
     PutDatabase,
     for_postgres,
 )
+from consensus.ledger.features.runs import ReplaceRelease, RestoreRelease, Runs, SwitchApp, for_runs, run_change
+from consensus.ledger.ledger_entries import Done, Entry, ForPart, PutRelease, Refused, RemoveApp, Result, SetApp
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
 from consensus.ledger.records import ReleaseState
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError

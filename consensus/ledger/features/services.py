@@ -12,9 +12,9 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from consensus.ledger.apply_members import tombstone_name
+from consensus.ledger.features.hosted import HostedState
 from consensus.ledger.ledger_entries import Done, ForPart, Refused, Result
 from consensus.ledger.ledger_facts import Context, Facts, done, missing, refused
-from consensus.ledger.ledger_hosted import HostedState
 from consensus.ledger.records import HostedNode, Labels, Member
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, Kind, ProtocolError

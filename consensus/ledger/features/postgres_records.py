@@ -1,11 +1,11 @@
-"""The records and Raft entries for the managed PostgreSQL server; `ledger_postgres` applies the entries."""
+"""The records and Raft entries for the managed PostgreSQL server; `postgres` applies the entries."""
 
 from __future__ import annotations
 
 from enum import Enum
 
+from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.ledger_entries import ForPart
-from consensus.ledger.ledger_packages import LockedFile
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

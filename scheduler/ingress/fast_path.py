@@ -82,7 +82,7 @@ class IngressFastPath:
         self.accounts = accounts
         self.tracer: IngressTracer | None = None
         self.untrusted: Container[NodeId] = ()
-        """Nodes that get no fast-path requests, because an older one does not keep to `mesh.link.frame_rate`."""
+        """Nodes that get no fast-path requests. Their links limit the rate of frames (`mesh.link.frame_rate`)."""
         self.hedge_at: dict[FastPathRequest, float] = {}
         """The open requests to other nodes that a second replica could serve."""
         self._hedge_sleep = Sleep()

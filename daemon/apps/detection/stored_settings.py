@@ -17,11 +17,11 @@ FLAGS = ("database", "dockerfile", "spa", "sticky")
 
 
 def stored_settings(app: App | None) -> dict[str, str | None]:
-    """Return an app's stored settings, with None for a removed key. An older node has none."""
+    """Return an app's stored settings, with None for a removed key."""
     if app is None:
         return {}
-    values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
-    return {**dict.fromkeys(app.get("removed_settings", ())), **values}
+    values = {each["key"]: each["value"] or "" for each in app["settings"] if each["origin"] == "stored"}
+    return {**dict.fromkeys(app["removed_settings"]), **values}
 
 
 def stored_variables(app: App | None) -> list[str]:

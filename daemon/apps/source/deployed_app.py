@@ -43,10 +43,8 @@ def foreign_origin(app: App | None, folder: Path) -> str:
     """Say where an app came from, unless it is absent or was detected in this project."""
     from daemon.apps.source.identity import project_ids
 
-    if app is None or app.get("project") in project_ids(folder):
+    if app is None or app["project"] in project_ids(folder):
         return ""
-    if "project" not in app.keys():  # noqa: SIM118 (mypy assumes that the key is always there)
-        return "this node is too old to tell which project it was deployed from"
     return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"
 
 
@@ -100,7 +98,7 @@ def namesake_warnings(client: Client, name: str, folder: Path) -> list[str]:
 
     ids = project_ids(folder)
     apps = (find_app(client, app["name"]) for app in client.get("/v1/apps")["apps"][:APPS_SEARCHED_MAX])
-    same = sorted((app["kind"] != "web", app["name"]) for app in apps if app and app.get("project") in ids)
+    same = sorted((app["kind"] != "web", app["name"]) for app in apps if app and app["project"] in ids)
     if not same:
         return []
     names = [other for _, other in same]

@@ -32,8 +32,7 @@ _DELETE_ORDER = ("snapshots/", "index/", "data/", "config", "")
 class Repositories:
     """The mesh's snapshot repositories and uploaded archives. Every node reaches all of them.
 
-    Methods raise UnavailableError if the file store has no quorum, and writes raise RefusedError while some nodes are
-    too old for system buckets.
+    Methods raise UnavailableError if the file store has no quorum.
     """
 
     def __init__(self, files: Files, *, now_ms: Callable[[], int] = wall_ms) -> None:

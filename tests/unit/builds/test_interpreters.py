@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-import msgpack
 import pytest
 
 from gossip.members import MemberState
-from gossip.record import RECORD, NodeRecord
 from scheduler.manifest.manifest import Manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, interpreter, refusal
 from scheduler.planning.model import NodeFacts
 from tests.unit.gossip.network import a_record
-from tests.unit.gossip.test_record import a_record_store
 from tests.unit.scheduler.cluster import member
 
 
@@ -61,15 +56,3 @@ def test_a_node_without_the_interpreter_is_refused(manifest: Manifest, program: 
 )
 def test_an_app_that_may_bring_its_interpreter_or_do_without_is_allowed(manifest: Manifest) -> None:
     assert interpreter(room("python"), wish(manifest)) is None
-
-
-@pytest.mark.parametrize(("programs", "version"), [((), 1), (("node", "python"), 2)])
-def test_a_record_without_programs_is_sent_in_the_format_of_older_nodes(
-    programs: tuple[str, ...], version: int
-) -> None:
-    book = a_record_store("a")
-    book.publish(0.0, replace(a_record("a"), programs=programs))
-    signed = book.issue(0.0)
-    assert signed is not None
-    assert msgpack.unpackb(signed.record)[1] == version
-    assert RECORD.decode(signed.record, NodeRecord).programs == programs

@@ -73,6 +73,7 @@ class FakeLedger:
 
     async def read_barrier(self, *, deadline: float) -> int:
         if self.stale is not None:
+            await trio.sleep_until(deadline)
             raise self.stale
         return self.applied
 

@@ -120,7 +120,7 @@ function lossesOf(existing: App | undefined, draft: Draft, plan: Plan): string[]
   const isRemoved = (key: string) => plan.changes.some((change) => change.key === key && change.action === "removed");
   const losses: string[] = [];
   if (!draft.path && existing.project === null) {
-    losses.push(`${existing.name} was deployed from a manifest, and these settings replace all of that manifest's`);
+    losses.push(`${existing.name} was deployed from a manifest, and these settings replace that manifest's`);
   }
   if (existing.database && isRemoved("database")) {
     losses.push(`${existing.name} uses the built-in SQL database now, and these settings turn it off`);

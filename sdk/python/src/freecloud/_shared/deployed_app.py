@@ -24,8 +24,6 @@ def foreign_origin(app: App | None, folder: Path) -> str:
     """Say where an app came from, unless it is absent or was detected in this project."""
     from freecloud._shared.identity import project_ids
 
-    if app is None or app.get("project") in project_ids(folder):
+    if app is None or app["project"] in project_ids(folder):
         return ""
-    if "project" not in app.keys():  # noqa: SIM118 (mypy assumes that the key is always there)
-        return "this node is too old to tell which project it was deployed from"
     return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"

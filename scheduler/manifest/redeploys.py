@@ -16,8 +16,7 @@ from scheduler.manifest.servers import SERVERS
 DATA_KEYS = ("database", "bucket", "volumes", "mounts", "folders", "secrets", *SERVERS)
 """The keys that connect an app to its data, or to secrets of the mesh. An app's own secrets need no key."""
 
-_URL = "env.DATABASE_URL"
-_SERVER_URL = re.compile(r"(?!sqlite|file)[\w+]+://")
+_DATABASE_VARIABLE = re.compile(r"env\.(\w+_)?(DB_|DATABASE_|PG|POSTGRES|MYSQL)\w*")
 
 
 def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> dict[str, str]:
@@ -31,8 +30,7 @@ def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> d
     carried = {key: written[key] for key in DATA_KEYS if key in written}
     if carried.keys() & SERVERS.keys():
         carried |= {key: value for key, value in written.items() if key.startswith("server_variables.")}
-    if _SERVER_URL.match(written.get(_URL, "")) and _URL not in flat:
-        carried[_URL] = written[_URL]
+    carried |= _data_variables(before, written, flat)
     if {each.name for each in before.volumes} <= {each.name for each in detected.volumes}:
         carried.pop("volumes", None)  # render.yaml may change the size or the path of its disk
     if "database" in carried and (before.extensions or detected.extensions):
@@ -43,6 +41,22 @@ def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> d
         carried["generated_secrets"] = json.dumps([name for name in detected.generated_secrets if name not in given])
         carried |= {f"env.{name}": written[f"env.{name}"] for name in given if f"env.{name}" in written}
     return {key: value for key, value in carried.items() if key not in stored and value != flat.get(key)}
+
+
+def _data_variables(before: Manifest, written: Mapping[str, str], detected: Collection[str]) -> dict[str, str]:
+    """Return the running release's variables that may say where its data is: in a folder, or on a server of its own."""
+    has_folders = bool(written.keys() & {"volumes", "mounts", "folders"})
+    kept = {}
+    for key, value in written.items():
+        if not key.startswith("env."):
+            continue
+        if key in detected:
+            is_needed = any(volume.path in value for volume in before.volumes)
+        else:
+            is_needed = has_folders or ("database" not in written and _DATABASE_VARIABLE.fullmatch(key) is not None)
+        if is_needed:
+            kept[key] = value
+    return kept
 
 
 def with_settings(name: str, file: AppYaml, settings: Mapping[str, str]) -> AppYaml:

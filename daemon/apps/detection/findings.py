@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from daemon.apps.detection.first_tables import FIRST_TABLES
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
 
 _POSTGRES = ("{engine: postgres}", "{engine: postgres,")
 _DATABASE_VARIABLE = re.compile(r"(\w+_)?(DB|DATABASE|PG|POSTGRES(QL)?)_?(HOST(NAME)?|UR[LI]|DSN|CONNECTION_STRING)")
-_SERVER_URL = re.compile(r"(?!sqlite|file)[\w+]+://")
 
 
 class AppFindings(NamedTuple):
@@ -26,7 +25,7 @@ class AppFindings(NamedTuple):
     kind: str = ""
     port: int = 0
     lacks_database: bool = False  # the app has run without that key
-    has_database_url: bool = False  # its `env` names a database server
+    variables: tuple[str, ...] = ()  # the names in its `env` and `secrets`, except that of a SQLite file's URL
     volumes: str = ""  # the value of that key
     command: str = ""  # the one that it runs, unless it is a container
     main_command: str = ""  # that of the project's main app, if that is a worker
@@ -56,7 +55,7 @@ def findings_of(app: App | None, main: App | None = None) -> AppFindings:
         return findings if database.startswith(_POSTGRES) else findings._replace(database="")
     return findings._replace(
         lacks_database=not app["database"] and "database" not in app["removed_settings"],
-        has_database_url=_SERVER_URL.match(settings.get("env.DATABASE_URL", "")) is not None,
+        variables=_variables(settings),
         volumes=settings.get("volumes", ""),
         command="" if "container" in app else settings.get("command", ""),
     )
@@ -66,12 +65,17 @@ def _settings(app: App) -> dict[str, str]:
     return {each["key"]: each["value"] or "" for each in app["settings"]}
 
 
+def _variables(settings: Mapping[str, str]) -> tuple[str, ...]:
+    env = {key.removeprefix("env."): value for key, value in settings.items() if key.startswith("env.")}
+    names = [name for name, value in env.items() if not value.startswith(("sqlite", "file:"))]
+    return (*names, *filter(None, settings.get("secrets", "").split(", ")))
+
+
 def other_data(findings: AppFindings, variables: Collection[str]) -> str:
     """Say where a deployed app may have the data that a new, empty database would replace. Return "" if nowhere."""
     if not findings.lacks_database:
         return ""
-    names = ["DATABASE_URL"] if findings.has_database_url else sorted(filter(_DATABASE_VARIABLE.fullmatch, variables))
-    if names:
+    if names := sorted(filter(_DATABASE_VARIABLE.fullmatch, (*variables, *findings.variables))):
         return f"it has its own {names[0]}"
     return "its data may be on its volume" if findings.volumes else ""
 

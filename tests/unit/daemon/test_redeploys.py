@@ -198,3 +198,27 @@ def test_a_separate_worker_does_not_join_its_main_app(version: int) -> None:
     main, worker = shown("command: ./old"), shown("kind: worker\ncommand: ./work", "my-shop-worker", detection=version)
     assert group_of(worker, main, "worker") is None
     assert group_of(None, main, "worker") == []
+
+
+@pytest.mark.parametrize(
+    "keys", ["secrets: [PGHOST, PGPASSWORD]", "secrets: [DATABASE_URL]", "env: {DB_HOST: db.example.com, DB_NAME: a}"]
+)
+def test_an_app_with_a_server_of_its_own_keeps_it_and_gets_no_empty_database(keys: str) -> None:
+    base = running(keys, "")
+    before = draft_deploy(AppYaml(base.manifest_text), None).manifest
+    found = detected(WITH_DRIVER, findings=findings_of(shown(f"command: ./old\n{keys}")))
+    for _ in range(2):
+        draft = draft_deploy(AppYaml(f"{found['manifest']}{PROJECT}"), base)
+        assert (draft.manifest.env, draft.manifest.secrets) == (before.env, before.secrets)
+        assert not draft.manifest.database_app
+        base = released(draft)
+
+
+@pytest.mark.parametrize("variable", ["STORE: data/app.db", "DATABASE_URL: 'sqlite:///data/app.db'"])
+def test_a_variable_that_points_into_a_volume_stays(variable: str) -> None:
+    base = running(f"volumes: {{data: {{path: data}}}}\nenv: {{{variable}}}", "")
+    before = draft_deploy(AppYaml(base.manifest_text), None).manifest
+    for _ in range(2):
+        draft = redeploy(PLAIN, base)
+        assert draft.manifest.env == before.env
+        base = released(draft)

@@ -21,7 +21,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         "--timeout", default="10m", metavar="DURATION", help="limit for a safe stop or a healthy node (default: 10m)"
     )
     parser.add_argument("--force", action="store_true", help="restart each node even if stopping it is not safe")
-    parser.add_argument("-y", "--yes", action="store_true", help="confirm a backup of a mesh that must stop as a whole")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask before an upgrade that cannot be undone")
     ending = parser.add_mutually_exclusive_group()
     ending.add_argument("--undo", action="store_true", help="return the nodes of an unfinished upgrade")
     ending.add_argument("--finish", action="store_true", help="end an unfinished upgrade without the missing nodes")

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from cli import output
 from cli.providers.prompts import can_ask, confirm
-from cli.ssh.connection import AGAIN
 from cli.upgrade.machines import Machine
 from cli.upgrade.rollout import Broken, Rollout
 from cli.upgrade.source import Source
@@ -47,11 +46,39 @@ def check_all_reached(machines: Sequence[Machine], source: Source) -> None:
     )
 
 
+def check_no_old_relay(machines: Sequence[Machine], source: Source) -> None:
+    """Raise RefusedError if two trusted nodes are linked through a node that stays old, and so will be cut off."""
+    trusted = {each.name for each in machines if each.is_trusted}
+    reached = {each.name for each in machines}
+    for link in next(each for each in machines if each.is_trusted).call("links")["links"]:
+        if {link["node"], link["peer"]} <= trusted and link["via"] is not None and link["via"] not in reached:
+            node, peer, relay = (one_line(link[key]) for key in ("node", "peer", "via"))
+            raise RefusedError(
+                f"cannot upgrade to {source.version} while {node} reaches {peer} through {relay}",
+                why=f"{relay} runs a version that gets no link from the new one",
+                hint="connect the two directly, or first upgrade every node to 0.3.0; nothing was changed",
+                code="upgrade.unreached",
+            )
+
+
+def ask_to_cut_off(machines: Sequence[Machine], source: Source, *, is_confirmed: bool) -> None:
+    """Continue with old untrusted nodes only if the user confirms that the mesh, which was not reached, is upgraded."""
+    if is_confirmed:
+        return
+    names = ", ".join(each.name for each in machines)
+    effect = f"on {source.version}, {names} cannot connect to a mesh of the present version, and cannot return"
+    if not can_ask():
+        raise UsageError("no trusted node was reached", why=effect, hint="upgrade the trusted nodes, then add --yes")
+    if not confirm(f"No trusted node was reached; {effect}. Are the trusted nodes upgraded?", default=False):
+        raise UsageError("cancelled", why="nothing was changed")
+
+
 def ask_for_backup(source: Source, *, is_confirmed: bool) -> None:
     """Explain the outage, and continue only if the user confirms a backup."""
     output.note(
         f"this mesh is too old to be upgraded node by node: all nodes will stop, and start on {source.version}. "
-        "Apps, SQL and files are unavailable meanwhile, and the upgrade cannot be undone."
+        "Apps, SQL and files are unavailable meanwhile, and the upgrade cannot be undone. Hosted nodes are cut off "
+        "until you add them again."
     )
     if is_confirmed:
         return
@@ -64,9 +91,11 @@ def ask_for_backup(source: Source, *, is_confirmed: bool) -> None:
 def restart_all(machines: Sequence[Machine], source: Source, rollout: Rollout) -> None:
     """Stop every node, start every node on the new version, and wait until they work."""
     pending = [each for each in machines if each.release != source.release]
+    worked = {each.id: each.call("working_parts")["parts"] for each in pending}
     for machine in pending:
         output.note(f"{machine.name}: stopping")
-        rollout.add_notices(machine, machine.call("stop_for", name=source.release)["notices"])
+        stopped = machine.call("stop_for", name=source.release, worked=worked[machine.id])
+        rollout.add_notices(machine, stopped["notices"])
     for machine in pending:
         output.note(f"{machine.name}: starting on {source.version}")
         machine.call("start_stopped")
@@ -74,5 +103,5 @@ def restart_all(machines: Sequence[Machine], source: Source, rollout: Rollout) -
     try:
         rollout.observe_restarted(pending)
     except Broken as broken:
-        what, hint = f"{broken.machine.name} failed on {source.version}", f"repair that, and {AGAIN}"
+        what, hint = f"{broken.machine.name} failed on {source.version}", "see `freecloud status`"
         raise FailedError(what, why=broken.why, hint=hint, code="upgrade.down") from broken

@@ -130,7 +130,10 @@ class Run:
                 output.warn(f"{machine.name} cannot return to {machine.version}, because its files have been replaced")
         if any(each.is_trusted for each in old):
             full_restart.check_all_reached(self._machines, source)
+            full_restart.check_no_old_relay(self._machines, source)
             full_restart.ask_for_backup(source, is_confirmed=self._options.yes)
+        elif old and not any(each.is_trusted for each in self._machines):
+            full_restart.ask_to_cut_off(old, source, is_confirmed=self._options.yes)
 
     def _roll_out(self, source: Source, advice: Mapping[str, str]) -> int:
         rollout = self._rollout

@@ -10,7 +10,7 @@ import hashlib
 import json
 import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -152,11 +152,15 @@ class Switch:
         new: Start = {**start, "python": python, "environment": without_checkouts(start["environment"])}
         return {"new": new, "edits": edits, "commands": commands}, notices
 
-    def stop_for(self, python: str) -> list[str]:
-        """Stop the node, so that its next start uses this Python and has no hold. Return notices."""
+    def stop_for(self, python: str, worked: Sequence[str]) -> list[str]:
+        """Stop the node, so that its next start uses this Python and has no hold. Return notices.
+
+        Args:
+            worked: Its `working_parts` from before any node was stopped.
+        """
         start = self.daemon.describe()
         plan, notices = self._plan(start, python)
-        self.journal = {"home": str(self.daemon.home), "previous": start, "worked": [], "warned": ""}
+        self.journal = {"home": str(self.daemon.home), "previous": start, "worked": list(worked), "warned": ""}
         self._save(state="stopped", **plan, pid=None)
         self._leave_previous()
         return notices

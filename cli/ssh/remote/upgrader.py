@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from cli.ssh.remote.agent import Agent, Answer, describe_platform, failure_of
-from cli.ssh.remote.checks import stop_check
+from cli.ssh.remote.checks import stop_check, working_parts
 from cli.ssh.remote.daemons import Daemon, running_homes
 from cli.ssh.remote.installation import reuse_bytecode
 from cli.ssh.remote.launchers import launcher
@@ -99,6 +99,13 @@ class Upgrader(Agent):
         nodes = [{key: node.get(key) for key in keys} for node in daemon.get("/v1/nodes")["nodes"]]
         return {"nodes": nodes, "feature_level": daemon.get("/v1/status")["mesh"]["feature_level"]}
 
+    def links(self) -> Answer:
+        """List the mesh's links. A version without hosted nodes has no such route, and relays through none."""
+        daemon = self._switch.daemon
+        has_hosted = any(node.get("hosted") for node in daemon.get("/v1/nodes")["nodes"])
+        links = daemon.get("/v1/links")["links"] if has_hosted else []
+        return {"links": [{key: link[key] for key in ("node", "peer", "via")} for link in links]}
+
     def has_release(self, name: str) -> Answer:
         """Check for an installation. If it is missing, keep the installation folder locked until `keep_release`."""
         self.installation.lock()
@@ -134,8 +141,13 @@ class Upgrader(Agent):
     def switch(self, name: str, advice: Mapping[str, str]) -> Answer:
         return {"notices": self._switch.forward(self._python_of(name), advice)}
 
-    def stop_for(self, name: str) -> Answer:
-        return {"notices": self._switch.stop_for(self._python_of(name))}
+    def working_parts(self) -> Answer:
+        daemon = self._switch.daemon
+        lists_replicas = "feature_level" in daemon.get("/v1/status")["node"]  # the first release has neither
+        return {"parts": working_parts(daemon) if lists_replicas else []}
+
+    def stop_for(self, name: str, worked: Sequence[str]) -> Answer:
+        return {"notices": self._switch.stop_for(self._python_of(name), worked)}
 
     def start_stopped(self) -> None:
         self._switch.start_stopped()

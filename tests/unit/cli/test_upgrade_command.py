@@ -7,6 +7,7 @@ import subprocess
 import sys
 import zipfile
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -14,10 +15,11 @@ import pytest
 from cli.service import unit
 from cli.ssh.remote import launchers, switch
 from cli.ssh.remote.checks import stop_check
+from cli.upgrade import full_restart
 from cli.upgrade.source import LEVELS_MODULE, normal_forms, read_source
 from daemon.cluster import level_hold
 from daemon.version import FEATURE_LEVEL
-from mesh.errors import UsageError
+from mesh.errors import RefusedError, UsageError
 
 FILES = {
     "freecloud-1.0.dist-info/METADATA": 'Name: freecloud\nRequires-Dist: a<2,>=1\nRequires-Dist: b; extra == "arrow"\n',
@@ -111,3 +113,36 @@ def test_the_costs_of_an_upgrade_leave_out_the_apps_which_keep_running() -> None
     daemon = Mock()
     daemon.get.return_value = {"dangers": [], "waiting_for": [], "costs": costs}
     assert stop_check(daemon) == {"obstacles": [], "costs": ["quorum"]}
+
+
+SOURCE = SimpleNamespace(version="9", minimum_level=30)
+
+
+def machine_double(name: str, level: int, mesh_level: int = 0, links: list | None = None) -> SimpleNamespace:
+    """Only a trusted node knows the mesh's level."""
+    facts = {"name": name, "level": level, "mesh_level": mesh_level, "is_trusted": bool(mesh_level)}
+    return SimpleNamespace(**facts, call=lambda step: {"links": links})
+
+
+def test_all_nodes_of_an_old_mesh_stop_but_in_a_current_one_only_old_untrusted_nodes() -> None:
+    old, current = machine_double("old", 29), machine_double("current", 30)
+    assert full_restart.too_old([machine_double("n1", 30, 30), old, current], SOURCE) == [old]
+    held_back = [machine_double("n1", 30, 29), old, current]
+    assert full_restart.too_old(held_back, SOURCE) == held_back
+
+
+def test_an_old_mesh_that_needs_a_hosted_relay_is_not_stopped() -> None:
+    def check(via: str | None) -> None:
+        links = [{"node": "n1", "peer": "n2", "via": via}, {"node": "far", "peer": "n1", "via": "box"}]
+        full_restart.check_no_old_relay([machine_double(name, 29, 29, links) for name in ("n1", "n2", "n3")], SOURCE)
+
+    check(None)
+    check("n3")
+    with pytest.raises(RefusedError, match="n1 reaches n2 through box"):
+        check("box")
+
+
+def test_an_old_untrusted_node_is_not_cut_off_unasked(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(full_restart, "can_ask", lambda: False)
+    with pytest.raises(UsageError, match="friend cannot connect"):
+        full_restart.ask_to_cut_off([machine_double("friend", 29)], SOURCE, is_confirmed=False)

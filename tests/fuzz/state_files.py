@@ -45,6 +45,7 @@ DOCUMENTS = (
 EXAMPLES = (
     *(f"{name}\n{json.dumps(document)}".encode() for name, document in DOCUMENTS),
     *(b"a.whl\n" + _wheel(files) for files in (BUILD, {}, BUILD | {"daemon/version.py": ""})),
+    b"a.whl\n" + _wheel(BUILD | {LEVELS_MODULE: ""}),
     b"nodes\nn1 7f000001 1 6700 6781\n",
 )
 WORDS = (b"null", b"[]", b"{}", b"[", b'"', b"e999", b"9" * 400, b"\\u0000", b"\\ud800", b"\x0c\0", b"\x0e\0", b"\1\0")

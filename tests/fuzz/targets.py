@@ -520,7 +520,10 @@ TARGETS = (
         messages.messages,
         (*messages.EXAMPLES, messages.MANY_LISTS),
         messages.WORDS,
-        {"mesh/versioned.py": "Codec.message Codec.encode_oldest Codec.encode_parts", "mesh/codegen.py": ""},
+        {
+            "mesh/versioned.py": "Codec.message Codec.encode_oldest Codec.encode_parts",
+            "mesh/codegen.py": "build_encoder _EncoderSource.fields _gated_fields _gated_member",
+        },
         1.5,
         messages.with_other_values,
     ),

@@ -86,7 +86,6 @@ MACHINES = (
     "scheduler/planning/trust.py",
     "scheduler/planning/volumes.py",
     "scheduler/volumes/steps.py",
-    "consensus/ledger/volume_*.py",
     "mesh/transports/ws_framing.py",
     "mesh/transports/ws_refusals.py",
     "daemon/cluster/discovery/address_book.py",

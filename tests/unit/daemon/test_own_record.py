@@ -7,7 +7,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-import msgpack
 import pytest
 import trio
 
@@ -15,7 +14,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import App, Release, ReleaseState
 from daemon.cluster.own_record import BUNDLES_MAX, OwnRecord, load_to_publish
 from daemon.config.config import Config
-from gossip.record import RECORD, ReplicaHealth, ReplicaPressure, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaPressure, ReplicaReport
 from mesh.names import NodeId
 from scheduler.agent import usage
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
@@ -60,7 +59,7 @@ async def test_a_node_with_more_replicas_than_a_record_can_tell_of_goes_on(tmp_p
             Config(tmp_path, "n1"),
             only.node.id,
             1,
-            {"mesh": "127.0.0.1:1", "ingress": "", "http": ""},
+            {"mesh": "127.0.0.1:1", "ingress": "127.0.0.1:3", "http": "127.0.0.1:2"},
             "none",
             gossip=only.gossip,
             ledger=cast(Ledger, cast(Any, Facts())),
@@ -98,7 +97,7 @@ async def test_of_many_sources_those_that_apps_need_are_told(tmp_path: Path) -> 
             Config(tmp_path, "n1"),
             only.node.id,
             1,
-            {"mesh": "127.0.0.1:1", "ingress": "", "http": ""},
+            {"mesh": "127.0.0.1:1", "ingress": "127.0.0.1:3", "http": "127.0.0.1:2"},
             "none",
             gossip=only.gossip,
             ledger=cast(Ledger, cast(Any, facts)),
@@ -123,20 +122,17 @@ def test_a_machine_that_comes_to_rest_tells_it_in_a_few_words() -> None:
     assert sorted(set(told), reverse=True) == [100, 80, 60, 40, 20, 0]
 
 
-@pytest.mark.parametrize(("level", "version"), [(17, 3), (18, 4)])
-async def test_pressure_and_conditions_are_sent_only_when_every_node_can_read_them(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, version: int
-) -> None:
+async def test_pressure_and_bounded_conditions_are_sent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(usage, "read_usage", lambda run: (0.0, 99))
     async with gossiping(tmp_path, 1) as (only,), trio.open_nursery() as nursery:
         own = OwnRecord(
             Config(tmp_path, "n1"),
             only.node.id,
             1,
-            {"mesh": "127.0.0.1:1", "ingress": "", "http": "127.0.0.1:2"},
+            {"mesh": "127.0.0.1:1", "ingress": "127.0.0.1:3", "http": "127.0.0.1:2"},
             "none",
             gossip=only.gossip,
-            ledger=cast(Ledger, cast(Any, Facts(mesh=SimpleNamespace(feature_level=level)))),
+            ledger=cast(Ledger, cast(Any, Facts())),
             bundles=cast(BundleStore, cast(Any, Facts())),
             reports=lambda: (a_report(1),),
             note=lambda kind, text: None,
@@ -149,7 +145,5 @@ async def test_pressure_and_conditions_are_sent_only_when_every_node_can_read_th
         record = only.gossip.view()[only.node.id].record
         nursery.cancel_scope.cancel()
     assert record is not None
-    assert msgpack.unpackb(RECORD.encode_oldest(record))[1] == version
-    if version == 4:
-        assert record.pressures == (ReplicaPressure("web-1", 0, 95),)
-        assert record.conditions == ("é" * 48, *map(str, range(15)))
+    assert record.pressures == (ReplicaPressure("web-1", 0, 95),)
+    assert record.conditions == ("é" * 48, *map(str, range(15)))

@@ -18,9 +18,9 @@ from tests.sim.identities import member
 DAY_MS = 86_400_000
 
 
-def node(name, *, part_time=False, level=PART_TIME_LEVEL):
+def node(name, *, part_time=False):
     made = member(name, may_vote=not part_time, boot=BootMark(bytes(16), 1, bytes(8)))
-    return replace(made, trusted=True, seen_alive=True, feature_level=level)
+    return replace(made, trusted=True, seen_alive=True, feature_level=PART_TIME_LEVEL)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,6 @@ def test_only_always_on_nodes_count_towards_the_size_of_a_mesh():
     assert "nodes set pi --part-time" in join_notice([server, laptop, pi], pi.node_id)
     assert join_notice([server, pi, vps], vps.node_id) == ""
     assert "one copy" in join_notice([server, laptop], laptop.node_id)
-    assert "upgrade server" in join_notice([node("server", level=25), laptop], laptop.node_id)
 
 
 def test_a_voter_or_relay_is_needed_if_any_group_would_lose_its_quorum():

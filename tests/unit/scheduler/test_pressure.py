@@ -15,6 +15,7 @@ from gossip.record import ReplicaHealth, ReplicaPressure
 from scheduler.agent import usage
 from scheduler.agent.pressure import CPU_MARGIN, CPU_STEPS, HOLD_S, PressureGauge, Stepper
 from scheduler.agent.replica import Replica
+from scheduler.manifest.manifest import MemoryUse
 
 
 class ReplicaDouble:
@@ -24,6 +25,7 @@ class ReplicaDouble:
         self.plan = SimpleNamespace(
             replica_id=replica_id, cpu=0.5, memory_bytes=100, memory_limit_bytes=100, worker=False
         )
+        self.plan.memory_use = MemoryUse.STATED
         self.report = SimpleNamespace(health=ReplicaHealth.HEALTHY)
         self.run_facts = SimpleNamespace(run_id=replica_id, used=(0.0, 10))
 

@@ -41,6 +41,9 @@ class Engine:
     def call(self, method: str, path: str, timeout: float) -> object:
         return {"shards": self.pins}
 
+    def lines(self, method: str, path: str, query: object, timeout: float) -> list[object]:
+        return []  # no database is on the managed PostgreSQL
+
     def run(self, script: str, database: str = "freecloud", role: str = "freecloud") -> Rows:
         with closing(SqlSession(Home(self.home).sql_socket, role, database)) as session:
             return list(session.rows(script))

@@ -42,8 +42,6 @@ TIMING = "FREECLOUD_TEST_TIMING"
 NO_DOCKER_HUB = "127.0.0.1:1"
 """A closed port, so that a short image name never leads to a public registry."""
 
-GROUPS_LEVEL = 9
-
 COMMAND = (sys.executable, "-m", "cli.main")
 
 TASK_FAILURES: list[str] = []
@@ -148,8 +146,7 @@ class Daemon:
     def applied(self) -> Counter[int]:
         """Return the last applied index of each Raft group. Group 0 has the cluster state and the SQL tables."""
         status = self.status()
-        has_groups = (status["mesh"].get("feature_level") or 0) >= GROUPS_LEVEL
-        groups = self.client.get("/v1/groups")["groups"] if has_groups else []
+        groups = self.client.get("/v1/groups")["groups"] if status["mesh"]["feature_level"] else []
         return Counter({0: status["quorum"]["index"]} | {group["group"]: group["index"] for group in groups})
 
     def signal_daemon(self, number: signal.Signals) -> None:

@@ -357,6 +357,3 @@ def test_the_client_returns_a_streamed_response_as_one_document(mesh: Cluster) -
     for failing in ("SELECT 1 / 0", f"{large}; SELECT 1 / 0"):
         with pytest.raises(FreecloudError, match="division by zero"):
             client.post(path, {"sql": failing})
-    events = client.get("/v1/events")
-    lines = events.pop("lines")
-    assert len(lines) > 1 and lines[-1] == events

@@ -161,7 +161,8 @@ def doctor(sandbox: str, report: SandboxReport) -> list[tuple[bool, str]]:
         "/v1/ingress": {},
         "/v1/certificate": {"source": "none", "expires_at": None, "warnings": []},
     }
-    findings = _daemon(cast(Client, SimpleNamespace(get=answers.__getitem__)), here=False)
+    client = SimpleNamespace(get=answers.__getitem__, call=lambda *_, timeout: {"available": True, "steps": []})
+    findings = _daemon(cast(Client, client), here=False)
     lines = [(finding["ok"], f"{finding['text']} {finding['hint']}".strip()) for finding in findings]
     return [(ok, line) for ok, line in lines if "sandbox" in line]
 

@@ -91,4 +91,5 @@ class MinimumLevelGate:
             why = "the mesh still uses the data formats of an older version"
             hint = "see `freecloud status` for the nodes that hold the upgrade back"
             return UnavailableError("this node is not ready", why=why, hint=hint, code="not-ready")
-        return UnavailableError("this node is not ready", why=health.REGISTERING, code="not-ready")
+        why = "it has not fetched the cluster state yet" if self._ledger.state.mesh is None else "it is starting"
+        return UnavailableError("this node is not ready", why=why, code="not-ready")

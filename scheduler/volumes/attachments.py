@@ -30,7 +30,7 @@ from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.process import ProcessRun, read_record
 from scheduler.runtimes.runtime import FILE_BYTES_MAX, Launch, Runtime
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import links
+from scheduler.volumes import links, mount_points
 from scheduler.volumes.contents import Contents, Place, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
 from scheduler.volumes.steps import may_write
@@ -238,14 +238,14 @@ class Attachments:
                 owner = self._sandbox.owner_of(user_of(plan))
                 links.give_volume(contents[spec.name], owner)
                 if request.work is not None:
-                    links.link_volume(request.work, spec, contents[spec.name], owner)
+                    mount_points.link_volume(request.work, spec, contents[spec.name], owner)
             folders.prepare()
             (folders.runs / run.run_id).write_text(json.dumps(asdict(run)))
 
         await self.live(record.app)  # forgets the runs that have ended
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
-        add = _with_folders if plan.container is None else _with_mounts
+        add = mount_points.with_folders if plan.container is None else _with_mounts
         lock = folders.writer(plan.app) if request.role == "replica" else None
         return lambda launch: replace(add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX)
 
@@ -323,12 +323,6 @@ class Attachments:
             if errors:
                 hint = "use `pause: false` for a volume that holds no database, or keep large files in another volume"
                 raise FailedError(f"cannot take a consistent snapshot of {app}", why=errors[0], hint=hint)
-
-
-def _with_folders(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]) -> Launch:
-    variables = {f"FREECLOUD_VOLUME_{name.upper().replace('-', '_')}": str(path) for name, path in contents.items()}
-    environment, writable = {**launch.environment, **variables}, (*launch.writable, *contents.values())
-    return replace(launch, environment=environment, writable=writable, user=user_of(plan))
 
 
 def _with_mounts(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]) -> Launch:

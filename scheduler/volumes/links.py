@@ -21,7 +21,7 @@ from scheduler.volumes.folders import sync_path
 
 def create_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) -> None:
     """Create a volume's folder with what the source has at its path. Nothing may be running in `work`."""
-    with _checked_path(work, spec, content.parent, owner) as place, ExitStack() as undo:
+    with checked_path(work, spec, content.parent, owner) as place, ExitStack() as undo:
         undo.callback(remove_tree, content)
         if place.is_dir() and not place.is_symlink():
             copy_tree(place, content, owner)
@@ -38,22 +38,6 @@ def create_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None
         undo.pop_all()
 
 
-def link_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) -> None:
-    """Make the volume's path in `work` a link to its content. What was at that path is moved out of the app's sight."""
-    with _checked_path(work, spec, content.parent, owner) as place:
-        target = content / place.name if spec.is_file else content
-        if place.is_symlink():
-            if place.readlink() == target:
-                return
-            place.unlink()
-        elif place.exists():
-            hidden = work.with_name(f"hidden-{spec.name}")
-            remove_tree(hidden)
-            hidden.mkdir(mode=0o700)
-            place.rename(hidden / place.name)
-        place.symlink_to(target)
-
-
 def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
     """Put a file that has replaced the volume's link into the volume, and restore the link.
 
@@ -62,7 +46,7 @@ def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
     """
     if not os.path.lexists(work / spec.path):
         return
-    with _checked_path(work, spec, content.parent, None) as place:
+    with checked_path(work, spec, content.parent, None) as place:
         if place.is_symlink():
             return
         if not spec.is_file:
@@ -83,7 +67,7 @@ def give_volume(content: Path, owner: int | None) -> None:
 
 
 @contextmanager
-def _checked_path(work: Path, spec: VolumeSpec, volumes: Path, owner: int | None) -> Iterator[Path]:
+def checked_path(work: Path, spec: VolumeSpec, volumes: Path, owner: int | None) -> Iterator[Path]:
     """Yield the volume's path in `work`, after creating its parents. It leads through a descriptor of the last one.
 
     Raises:

@@ -9,7 +9,8 @@ from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import VolumeSpec, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
-from scheduler.volumes.links import create_volume, link_volume
+from scheduler.volumes.links import create_volume
+from scheduler.volumes.mount_points import link_volume
 
 HEAD = "name: notes\ncommand: serve\n"
 SPEC = VolumeSpec("data", "var/data")

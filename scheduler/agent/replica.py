@@ -11,9 +11,7 @@ supervisor process), and the next daemon adopts it.
 from __future__ import annotations
 
 import secrets
-from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -25,7 +23,6 @@ import trio
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport, ReplicaStage
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.faults import Isolation
-from mesh.loop.sleep import sleep_on_grid
 from scheduler import ports
 from scheduler.agent import evidence, host_changes, replica_files
 from scheduler.agent.backoff import Backoff
@@ -33,18 +30,17 @@ from scheduler.agent.context import (
     Prepared,
     ReplicaContext,
     attach_volumes,
-    disk_watch,
     make_launch,
     prepare,
     release_volumes,
     remove_folder,
 )
 from scheduler.agent.diagnosis import Cause, explain_error
-from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.front_end import FrontEnd
 from scheduler.agent.health import Probe
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.restart_delay import RestartDelay
+from scheduler.agent.run_limits import RunLimits
 from scheduler.agent.run_monitor import RunMonitor, visitor_host
 from scheduler.agent.side_commands import START_S_MAX, SideCommand, start_as_process, start_in_container
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
@@ -54,15 +50,7 @@ from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, firs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.process import read_record
 from scheduler.runtimes.procfs import boot_id, boottime
-from scheduler.runtimes.runtime import (
-    EXCLUSIVE_LIMIT_S,
-    EXCLUSIVE_RENEW_EVERY_S,
-    RENEW_EVERY_S,
-    Launch,
-    Run,
-    RunExit,
-    RunFacts,
-)
+from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S, Launch, Run, RunExit, RunFacts
 
 if TYPE_CHECKING:
     from scheduler.agent.container_launch import PreparedContainer
@@ -120,16 +108,14 @@ class Replica:
         self._life = trio.CancelScope()
         self.ended = trio.Event()
         self._retire_reason: str | None = None
-        self._renewed = -inf  # the boot time from which the run's lease counts
         self._door_open = True
         self._leave_s = 0.0
         self._draining, self._unhurried = trio.CancelScope(), trio.CancelScope()
-        self._reached: Counter[str] = Counter()  # what of the present run is in the node's sums
         self._flooded = False  # its folders have to be emptied before the next start
-        self._disk: DiskWatch | None = None
         self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
         self._front_end = FrontEnd(plan, around, self._folder)
+        self._limits = RunLimits(plan, around, self._folder, self._front_end, self._note)
 
     @property
     def report(self) -> ReplicaReport:
@@ -190,7 +176,7 @@ class Replica:
     @property
     def disk_bytes(self) -> int | None:
         """The last measured size of the files that count against its disk limit, or None before the first."""
-        return None if self._disk is None else self._disk.used_bytes
+        return self._limits.disk_bytes
 
     async def run_beside(self, command: SideCommand) -> Run:
         """Start a command as this replica: its folder, packages, secrets and sandbox, but limits of its own.
@@ -428,7 +414,7 @@ class Replica:
     async def _attend(self, run: Run) -> tuple[Cause, float | None]:
         """Check and renew until the run ends or has to be ended. Return why, and how long it was healthy, if ever."""
         why: list[str | RunExit] = []
-        self._reached.clear()
+        self._limits.begin_run()
         self._own_port, self._remark = 0, ReplicaRemark.NONE
         could_follow = self._around.sandbox.allows_own_ports and not self.plan.listening.is_followed
         owner = self._around.sandbox.owner_of(replica_files.user_of(self.plan))
@@ -456,7 +442,7 @@ class Replica:
                 nursery.cancel_scope.cancel()
 
             async def watch_disk() -> None:
-                why.append(wrong := await self._watch_disk(run))
+                why.append(wrong := await self._limits.watch_disk(run))
                 self._flooded = True
                 await self._note(wrong)
                 nursery.cancel_scope.cancel()
@@ -467,12 +453,12 @@ class Replica:
             nursery.start_soon(end_after, monitor.check_health)
             nursery.start_soon(watch_disk)
             nursery.start_soon(monitor.watch_memory)
-            nursery.start_soon(self._renew, run)
+            nursery.start_soon(self._limits.renew, run)
         if run.facts.exit is None:
             self._tell(ReplicaHealth.UNHEALTHY, f"restarting: {why[0]}")
-            async with self._supervising(run):
+            async with self._limits.while_stopping(run):
                 await run.stop(self.plan.stop.grace_s)
-        self._count_reached(run)
+        self._limits.count_reached(run)
         healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
         is_complete = self._completes(run.facts.exit, was_healthy=healthy_s is not None)
         if isinstance(why[0], str) or self._is_yielding or is_complete:
@@ -523,43 +509,6 @@ class Replica:
     async def _note(self, text: str) -> None:
         await trio.to_thread.run_sync(append_note, self._log, text)
 
-    def _count_reached(self, run: Run) -> None:
-        new = Counter(dict(run.facts.reached)) - self._reached
-        self._reached += new
-        self._around.reached.update(new)
-
-    async def _watch_disk(self, run: Run) -> str:
-        plan = self.plan
-        watch = self._disk = disk_watch(
-            self._around,
-            self._folder,
-            plan.disk_bytes,
-            run,
-            is_soft=plan.has_soft_disk_limit,
-            has_volumes=plan.writes_to_node,
-        )
-        while True:
-            await sleep_on_grid()
-            try:
-                wrong = await trio.to_thread.run_sync(watch.look) if watch.is_due() else None
-            except OSError:
-                continue  # the app removed its own folder: that is its problem
-            if wrong is not None:
-                return wrong
-
-    async def _renew(self, run: Run) -> None:
-        """Keep the shim's lease. That the run has ended is told by `wait_exit`, not here."""
-        while True:
-            entitled = self._around.entitled() if self.plan.exclusive else boottime()
-            if await run.renew(entitled):
-                self._renewed = max(self._renewed, entitled)
-            await self._front_end.renew()
-            self._count_reached(run)
-            if self.plan.exclusive:
-                await trio.sleep(EXCLUSIVE_RENEW_EVERY_S)
-            else:
-                await sleep_on_grid(RENEW_EVERY_S)
-
     async def _wait_before_restart(self, cause: Cause, healthy_s: float | None) -> None:
         self._starts.failed(cause, at_start=healthy_s is None)
         wait_s = self._backoff.failed(healthy_s or 0.0)
@@ -580,7 +529,7 @@ class Replica:
         if run is not None:
             is_rushed = self.plan.exclusive and not self.plan.writes_to_node  # otherwise its successor waits for it
             grace_s = min(self.plan.stop.grace_s, EXCLUSIVE_GRACE_S) if is_rushed else self.plan.stop.grace_s
-            async with self._supervising(run, renew=not is_rushed):
+            async with self._limits.while_stopping(run, renew=not is_rushed):
                 with self._unhurried:
                     await self._drain(run, grace_s if is_rushed else 0.0)
                     await run.stop(grace_s)
@@ -601,7 +550,9 @@ class Replica:
 
         An exclusive replica gets only the rest of its lease, less the grace period.
         """
-        lease_s = max(0.0, self._renewed + EXCLUSIVE_LIMIT_S - grace_s - boottime()) if self.plan.exclusive else inf
+        lease_s = inf
+        if self.plan.exclusive:
+            lease_s = max(0.0, self._limits.renewed + EXCLUSIVE_LIMIT_S - grace_s - boottime())
         with self._draining, trio.move_on_after(lease_s):
             if self._leave_s and not self.plan.worker:
                 with trio.move_on_after(self._leave_s):
@@ -609,21 +560,6 @@ class Replica:
             self._door_open = False
             await self._around.wait_idle(self.plan.replica_id)
         self._door_open = False
-
-    @asynccontextmanager
-    async def _supervising(self, run: Run, *, renew: bool = True) -> AsyncIterator[None]:
-        """Keep the lease and the disk limit of a run that is stopping, which can take minutes."""
-
-        async def kill_when_full() -> None:
-            await self._note(await self._watch_disk(run))
-            await run.stop(min(self.plan.stop.grace_s, STOP_GRACE_S))
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(kill_when_full)
-            if renew:
-                nursery.start_soon(self._renew, run)
-            yield
-            nursery.cancel_scope.cancel()
 
     def _tell(self, health_now: ReplicaHealth, detail: str) -> None:
         if self._retire_reason is not None and health_now is not ReplicaHealth.STOPPING:

@@ -9,7 +9,7 @@ import sys
 from typing import Any, cast
 
 import scheduler.agent.context
-import scheduler.agent.replica
+import scheduler.agent.run_limits
 from daemon.__main__ import main
 
 LIMIT_S, RENEW_EVERY_S = 4.0, 0.5
@@ -18,7 +18,7 @@ LIMIT_S, RENEW_EVERY_S = 4.0, 0.5
 def shorten() -> None:
     """Make every replica of this process short of patience."""
     cast(Any, scheduler.agent.context).RENEWAL_LIMIT_S = LIMIT_S
-    cast(Any, scheduler.agent.replica).RENEW_EVERY_S = RENEW_EVERY_S
+    cast(Any, scheduler.agent.run_limits).RENEW_EVERY_S = RENEW_EVERY_S
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from mesh.faults import REPORTER
 from mesh.rpc.failures import leaves_of
 from scheduler.agent.one_off import OneOff
 from scheduler.agent.replica import Replica
+from scheduler.agent.run_limits import RunLimits
 from scheduler.planning.rollout import CANNOT_START
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.test_one_off import Setting, until
@@ -32,9 +33,9 @@ def make_node(home):
     return node
 
 
-def inject(monkeypatch, method, error=KeyError, trigger=None):
+def inject(monkeypatch, method, error=KeyError, trigger=None, owner=Replica):
     """Make a method fail for the replicas of `web`: always, or once when `trigger` is set."""
-    real = getattr(Replica, method)
+    real = getattr(owner, method)
 
     async def faulty(self, *arguments):
         if self.plan.app != "web" or (trigger is not None and trigger.is_set()):
@@ -43,7 +44,7 @@ def inject(monkeypatch, method, error=KeyError, trigger=None):
             await trigger.wait()
         raise error
 
-    monkeypatch.setattr(Replica, method, faulty)
+    monkeypatch.setattr(owner, method, faulty)
 
 
 async def pid_of(node, replica_id, **wanted):
@@ -56,7 +57,7 @@ async def until_ended(pid):
 
 async def test_a_replica_whose_supervision_fails_is_restarted_alone(tmp_path, monkeypatch):
     reports = collect_reports()
-    inject(monkeypatch, "_watch_disk", trigger=(trigger := trio.Event()))
+    inject(monkeypatch, "watch_disk", trigger=(trigger := trio.Event()), owner=RunLimits)
     async with make_node(tmp_path).running() as node:
         first, other = await pid_of(node, "web-1"), await pid_of(node, "other-1")
         trigger.set()

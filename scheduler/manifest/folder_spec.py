@@ -28,8 +28,8 @@ class HostFolder:
 
 
 def is_within(path: str, folder: str) -> bool:
-    """Check whether a normalized path is this folder, or lies below it."""
-    return f"{path}/".startswith(f"{folder.rstrip('/')}/")
+    """Check whether a normalized path is this folder, or lies below it. Every relative path lies in "."."""
+    return folder == "." or f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
 def any_writable(folders: Iterable[HostFolder]) -> bool:

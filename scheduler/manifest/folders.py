@@ -63,7 +63,7 @@ def _check_app(node: Node, manifest: Manifest) -> None:
 
 def _check_paths(node: Node, manifest: Manifest) -> None:
     """Refuse two mounts at one path. Only a container's mounts can lie inside each other."""
-    others = [volume.path for volume in manifest.volumes]
+    others = [volume.path for volume in manifest.volumes if not volume.is_merged]
     if (container := manifest.container) is not None:
         others += [mount.path for mount in container.mounts]
         others += [path for path, _ in (*container.tmpfs, *container.files, *container.secret_files)]

@@ -9,11 +9,11 @@ import hashlib
 import posixpath
 import re
 from collections.abc import Collection, Iterable
-from dataclasses import replace
 from pathlib import PurePosixPath
 
 from mesh.errors import UsageError
-from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, Manifest, Rollout, VolumeSpec
+from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, Manifest, VolumeSpec
+from scheduler.manifest.volumes import with_specs
 
 OPT_OUT = "`volumes: {}`"
 
@@ -121,6 +121,6 @@ def _uncovered(manifest: Manifest, declared: Iterable[str]) -> list[str]:
 
 
 def _with_volume(manifest: Manifest, path: str) -> Manifest:
-    volumes = (*manifest.volumes, VolumeSpec(volume_name(path), path, failover_s=manifest.failover_s))
-    rollout = replace(manifest.rollout, max_unavailable=Rollout().max_unavailable, max_surge=Rollout().max_surge)
-    return replace(manifest, volumes=tuple(sorted(volumes, key=lambda each: each.name)), rollout=rollout)
+    return with_specs(
+        manifest, [*manifest.volumes, VolumeSpec(volume_name(path), path, failover_s=manifest.failover_s)]
+    )

@@ -211,6 +211,15 @@ class Guard:
 
 
 @dataclass(frozen=True, slots=True)
+class FormerVolume:
+    """A volume that an earlier release had at, above or below the path of a new one."""
+
+    name: str
+    path: str
+    is_file: bool
+
+
+@dataclass(frozen=True, slots=True)
 class VolumeSpec:
     """One entry of the manifest's `volumes`: a folder that outlives the app's replicas."""
 
@@ -221,6 +230,16 @@ class VolumeSpec:
     snapshot_s: float = 900.0  # the interval between snapshots; 0: only on request
     pause: bool = True  # pause the app for a snapshot, which makes it consistent
     failover_s: float = 0.0  # recover on another node after this time; 0: only on request
+    is_merged: bool = added(31, False)  # `writes`: it holds only what the app wrote, beside the release's files
+    is_found: bool = added(31, False)  # a node added it for data that it found; later releases inherit it
+    sources: tuple[FormerVolume, ...] = added(31, ())  # it starts with their files
+
+    @property
+    def kind(self) -> str:
+        """The key of the manifest that holds its path."""
+        if self.is_merged:
+            return "writes"
+        return "file" if self.is_file else "path"
 
 
 @dataclass(frozen=True, slots=True)
@@ -360,6 +379,7 @@ class Manifest:
     server_variables: Pairs = added(30, ())  # further variables, each with a source such as `mysql.host`
     folders: tuple[HostFolder, ...] = added(30, ())  # sorted by path
     node: str = added(30, "")  # the name of the only node that may run it; a deploy sets it for an app with `folders`
+    discards_files: bool = added(31, False)  # `volumes: {}`: the files that the app writes need not be kept
 
     @property
     def project(self) -> str:

@@ -254,7 +254,7 @@ def _job(job: CronJob) -> str:
 
 def _volume(volume: VolumeSpec) -> str:
     fields = {
-        "file" if volume.is_file else "path": json.dumps(volume.path or "none", ensure_ascii=False),
+        volume.kind: json.dumps(volume.path or "none", ensure_ascii=False),
         "size": manifest_size(volume.size_bytes),
         "snapshots": show_duration(volume.snapshot_s) if volume.snapshot_s else "off",
         "pause": "" if volume.pause else "false",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -21,7 +21,8 @@ from scheduler.manifest.manifest import (
 from scheduler.manifest.manifest_fields import Section, duration_of, pairs_of, text_of
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, describe, mistake
 
-KEYS = ("path", "file", "size", "snapshots", "pause", "failover")
+KINDS = ("path", "file", "writes")
+KEYS = (*KINDS, "size", "snapshots", "pause", "failover")
 SNAPSHOT_S_MIN, SNAPSHOT_S_MAX = 10, 7 * 24 * 3600
 FAILOVER_S_MIN, FAILOVER_S_MAX = 30, 7 * 24 * 3600
 """The lower bound exceeds the time for which a replica with a lease can outlive its node's contact with the leader."""
@@ -41,17 +42,30 @@ def with_volumes(top: Section, manifest: Manifest) -> Manifest:
         if volume.is_file and manifest.container is not None:
             what, why = "a container's volume cannot be a `file`", "a database also writes files beside its own"
             raise mistake(value, what, why=why, hint="use `path` with the file's folder")
+        if volume.is_merged and manifest.container is not None:
+            raise mistake(value, "a container's volume cannot have `writes`", hint="use `path`")
         for other in volumes:
-            one, two = PurePosixPath(volume.path), PurePosixPath(other.path)
-            if manifest.container is None and (one.is_relative_to(two) or two.is_relative_to(one)):
+            if manifest.container is None and (hides(volume, other) or hides(other, volume)):
                 raise mistake(value, f"the paths of the volumes {other.name} and {volume.name} overlap")
             if volume.failover_s != other.failover_s:
                 what = f"the volumes {other.name} and {volume.name} must have the same `failover`"
                 raise mistake(value, what, why="an app's volumes are always on one node")
         volumes.append(volume)
     if not volumes:
-        return manifest
+        return replace(manifest, discards_files=True)
     _check_app(top, manifest)
+    return with_specs(manifest, volumes)
+
+
+def hides(outer: VolumeSpec, inner: VolumeSpec) -> bool:
+    """Return whether a volume of a process app leaves no room for another. Only `writes` can have others inside."""
+    if outer.is_merged:
+        return outer.path == inner.path
+    return PurePosixPath(inner.path).is_relative_to(outer.path)
+
+
+def with_specs(manifest: Manifest, volumes: Iterable[VolumeSpec]) -> Manifest:
+    """Give a manifest these volumes. Its replica is then replaced in place, whatever `rollout` says."""
     rollout = replace(manifest.rollout, max_unavailable=Rollout().max_unavailable, max_surge=Rollout().max_surge)
     return replace(manifest, volumes=tuple(sorted(volumes, key=lambda each: each.name)), rollout=rollout)
 
@@ -79,10 +93,15 @@ def _volume(key: Scalar, node: Node, read_path: Callable[[Node, str], str]) -> V
     if isinstance(node, Scalar):
         return VolumeSpec(name, read_path(node, where))
     section = Section(node, where, KEYS)
-    if section.has("path") == section.has("file"):
-        raise mistake(node, f"{where} needs either `path`, for a folder, or `file`", hint=_EXAMPLE)
-    kind = "file" if section.has("file") else "path"
-    default = VolumeSpec(name, read_path(section.node_of(kind), f"{where}.{kind}"), is_file=kind == "file")
+    kinds = [kind for kind in KINDS if section.has(kind)]
+    if len(kinds) != 1:
+        raise mistake(node, f"{where} needs either `path`, for a folder, `file` or `writes`", hint=_EXAMPLE)
+    kind = kinds[0]
+    if kind == "writes" and section.text(kind, "") in (".", "./", "~"):
+        path = "."
+    else:
+        path = read_path(section.node_of(kind), f"{where}.{kind}")
+    default = VolumeSpec(name, path, is_file=kind == "file", is_merged=kind == "writes")
     volume = replace(
         default,
         size_bytes=section.size_bytes("size", default.size_bytes, MIB, 1 << 44),

@@ -68,6 +68,7 @@ def _steps(plan: CatalogUpdate) -> Iterator[str]:
     yield f"{plan['name']}: {plan['title']} {plan['old_version']} -> {plan['new_version']}"
     yield from (f"  {change}" for change in plan["changes"])
     yield from (f"  new question {each['name']}: {each['prompt']}" for each in plan["questions"])
+    yield from (f"  {text}" for text in plan.get("detached", ()))
     if plan["kept"]:
         yield f"your settings stay: {', '.join(plan['kept'])}"
     if plan["saved"]:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.catalog.installations import print_installation
 from cli.commands.app_urls import usable_urls
+from cli.consent import add_detach_flag
 from cli.options import about, client_of, verb, verbs
 from cli.project.mount_flag import add_mount_flag
 from daemon.client import segment
@@ -38,6 +39,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     later.add_argument("--entry", help="switch a program from a folder to this entry of the catalog")
     later.add_argument("--plan", "--dry-run", action="store_true", help="show the versions and changes; change nothing")
     _add_entry_flags(later, "do not ask")
+    add_detach_flag(later)
 
     summary = "print the generated password of a program's administrator"
     password = verb(place, "password", summary, show_password, "freecloud catalog password gitea")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
+from cli.consent import add_detach_flag, warn_of_detached
 from cli.options import client_of
 from cli.project.env_file import read_env_files
 from daemon.client import segment
@@ -34,11 +35,13 @@ def configure_set(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--remove-secret", action="append", metavar="NAME", help="remove this secret of the app")
     parser.add_argument("--plan", action="store_true", help="show what would change, and change nothing")
     add_page_check_flag(parser)
+    add_detach_flag(parser)
 
 
 def configure_unset(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("keys", nargs="+", metavar="KEY", help="a key of app.yaml, or a section such as autoscale")
     add_page_check_flag(parser)
+    add_detach_flag(parser)
 
 
 def set_settings(options: argparse.Namespace) -> int:
@@ -73,6 +76,7 @@ def _plan(options: argparse.Namespace, request: dict[str, Any]) -> int:
     output.line(f"{plan['app']}: compared with release {plan['base']}")
     for text in (*(changes or ["nothing changes"]), *plan["notices"]):
         output.line(f"  {text}")
+    warn_of_detached(plan.get("detached", ()))
     return 0
 
 

@@ -13,6 +13,7 @@ from cli import output
 from cli.commands.app_ports import note_planned, show_planned
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
+from cli.consent import add_detach_flag, warn_of_detached
 from cli.options import client_of, common
 from cli.project.deploy_flags import add_container_flags, check_flags, compose_files, refuse_compose_flags, take_folder
 from cli.project.entry_choice import add_entry_flag, with_entry
@@ -71,6 +72,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         "--refresh-packages", action="store_true", help="take the newest versions that `packages` and `versions` allow"
     )
     add_page_check_flag(parser)
+    add_detach_flag(parser)
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     parser.add_argument(
         "--provider", metavar="NAME", help="publish a static site at vercel or netlify instead of in the mesh"
@@ -374,6 +376,7 @@ def _plan(options: argparse.Namespace, client: Client, request: DeployRequest) -
         output.sentence(step["text"], mark=step["sign"])
     for reason in plan["reasons"]:
         output.note(f"  {reason}")
+    warn_of_detached(plan.get("detached", ()))
     if ports := plan.get("ports"):
         output.note(f"ports: {', '.join(map(show_planned, ports))}")
         note_planned(ports)

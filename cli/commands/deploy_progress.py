@@ -13,6 +13,7 @@ from cli import output
 from cli.commands.app_ports import print_published
 from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.app_uses import how_to_reach
+from cli.consent import send_with_consent
 from daemon.base.escaping import one_line
 from daemon.client import Client
 from mesh.errors import FailedError, FreecloudError, MissingError
@@ -54,6 +55,10 @@ def cancelled_by_interrupt(client: Client) -> Iterator[dict[str, str]]:
 
 def follow_rollout(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
     """Send a request that creates a release, follow its rollout, and return the exit code."""
+    return send_with_consent(options, request, lambda body: _follow_rollout(options, client, path, body))
+
+
+def _follow_rollout(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
     progress = output.Progress()
     event: DeployLine
     final: DeployLine | None = None

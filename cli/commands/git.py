@@ -8,6 +8,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.consent import add_detach_flag
 from cli.commands.app_settings import COMMIT_DIGITS
 from cli.commands.deploy_progress import follow_rollout
 from cli.commands.secrets import piped_value
@@ -25,7 +26,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud git list")
     verb(place, "list", "list followed branches and stored credentials", list_all, "freecloud git list")
     _for_app(place, "show", "show an app's branch, its last commit and its webhook", show)
-    _for_app(place, "deploy", "deploy the newest commit of an app's branch now, with your own rights", deploy)
+    now = _for_app(place, "deploy", "deploy the newest commit of an app's branch now, with your own rights", deploy)
+    add_detach_flag(now)
     _for_app(place, "pause", "stop deploying new commits for now", lambda options: _change(options, paused=True))
     _for_app(place, "resume", "deploy new commits again", lambda options: _change(options, paused=False))
     change = _for_app(place, "set", "change the interval or the webhook's secret", set_options, " --every 5m")

@@ -12,6 +12,7 @@ from cli.app_states import state_name
 from cli.commands.app_ports import note_planned, print_published_by_app, show_planned
 from cli.commands.app_urls import loopback_warning, usable_urls
 from cli.commands.deploy_progress import OUTPUT_LINES_KEPT, cancelled_by_interrupt, unseen_lines, with_page_check
+from cli.consent import send_with_consent, warn_of_detached
 from daemon.base.escaping import one_line
 from daemon.client import Client
 from mesh.errors import FailedError
@@ -48,6 +49,7 @@ def print_plan(options: argparse.Namespace, plan: ProjectPlan) -> int:
     note_planned([port for each in plan["services"] for port in each["ports"]])
     for note in (*_plan_notes(options, plan), *plan["notes"]):
         output.note(note)
+    warn_of_detached(plan.get("detached", ()))
     for each in plan["services"]:
         if obstacle := each.get("obstacle"):
             output.warn(f"{each['service']} cannot be placed now: {obstacle}")
@@ -92,6 +94,10 @@ def follow_project(
 
 def stream_project(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> ProjectLine:
     """Send the request, print its progress, and return its last line."""
+    return send_with_consent(options, request, lambda body: _stream_project(options, client, path, body))
+
+
+def _stream_project(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> ProjectLine:
     printer = _Printer()
     line: ProjectLine
     last: ProjectLine | None = None

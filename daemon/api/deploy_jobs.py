@@ -20,14 +20,16 @@ DISCONNECT_HEADER = "Freecloud-On-Disconnect"
 """With the value `cancel`, the job ends when its client disconnects."""
 
 
-def caller_of(call: Call) -> Caller:
+def caller_of(call: Call, request: Mapping[str, object] | None = None) -> Caller:
+    """Describe the caller of a deploy, with the consent that the body of its request gives."""
     headers = call.request.headers
     if not re.fullmatch(r"([0-9a-f]{12,32})?", job_id := headers.get(JOB_HEADER, "")):
         raise UsageError(f"invalid header {JOB_HEADER}", why="an id has 12 to 32 lowercase hexadecimal digits")
     if headers.get(DISCONNECT_HEADER, "cancel") != "cancel":
         raise UsageError(f"invalid header {DISCONNECT_HEADER}", why="its only value is cancel")
     host = call.request.url.hostname or ""
-    return Caller(call.principal, host, partial(call.auth.check_still, call.principal), job_id)
+    may_detach_data = request is not None and bool(request.get("detach_data"))
+    return Caller(call.principal, host, partial(call.auth.check_still, call.principal), job_id, may_detach_data)
 
 
 def front_page_in(request: Mapping[str, object]) -> str | None:

@@ -12,6 +12,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.order import DeployOrder
 from daemon.deploys.steps.checks import check_draft, require_mounts
+from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -81,6 +82,7 @@ async def first_draft(services: AppComponents, caller: Caller, deployment: Deplo
     """Check the deployment of a single app, and return the draft of its release. Nothing changes."""
     first = await draft_deployment(services, caller, deployment)
     require_mounts(services, first)
+    check_data_kept(services, caller, first)
     container, images = first.manifest.container, deployment.images
     if deployment.bundle is None and container and (container.files or (container.dockerfile and not images)):
         why = f"`{'files' if container.files else 'dockerfile'}` needs the app's source"

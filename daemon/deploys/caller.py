@@ -18,12 +18,14 @@ class Caller:
         host: The name or address at which the client reached this node. It decides which of the app's URLs is tried.
         check_allowed: Is called before each line of progress. It ends the deploy by raising, as for a revoked token.
         job_id: The id for the job, if the client has chosen one.
+        may_detach_data: Consents to a release that leaves data behind; see `daemon.deploys.steps.consent`.
     """
 
     principal: Principal
     host: str = ""
     check_allowed: Callable[[], Awaitable[None]] | None = None
     job_id: str = ""
+    may_detach_data: bool = False
 
 
 def for_app(name: str, app: str) -> Principal:

@@ -15,6 +15,7 @@ from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
 from daemon.web.auth import Principal
+from scheduler.detached_data import detached_data
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.servers import SERVERS
 
@@ -48,18 +49,21 @@ async def plan_deploy(
     planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
     changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
     steps += [*planned[:1], *changed, *planned[1:]]
-    notices = list(draft.notices)
+    notices, detached = list(draft.notices), detached_data(services.ledger.state, draft)
     for key, app in draft.manifest.servers:
         if app not in services.ledger.state.apps:
             steps.insert(0, {"sign": "+", "text": f"install {SERVERS[key].title} from the catalog as {app}"})
     if draft.manifest.processes or process_apps(services.ledger.state, draft.manifest.name):
         from daemon.deploys.processes.checks import plan_processes
 
-        await plan_processes(services, principal, replace(draft, joining=deployment.joining), steps, notices)
+        detached += await plan_processes(
+            services, principal, replace(draft, joining=deployment.joining), steps, notices
+        )
     preview: Plan = {
         "steps": steps,
         "reasons": [*notices, *volume_notices(services, draft), *plan.reasons],
         "changes": changes,
+        "detached": detached,
     }
     if (container := draft.manifest.container) is not None:
         from daemon.deploys.views.container_inputs import container_inputs

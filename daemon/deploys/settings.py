@@ -12,6 +12,7 @@ from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.steps.checks import check_draft, require_mounts, volume_notices
+from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.deploys.steps.rollouts import pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of, check_may_have_secrets, secret_conflicts, why_unusable
@@ -20,6 +21,7 @@ from daemon.documents.apps import DeployLine, SettingChange, SettingsPlan
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UsageError
+from scheduler.detached_data import detached_data
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.manifest.settings import VARIABLE
 
@@ -44,6 +46,7 @@ class SettingsChange:
 async def accept_change(services: AppComponents, caller: Caller, request: SettingsChange) -> Work[DeployLine]:
     """Check a change, and return the work that carries it out."""
     first = await _first_draft(services, caller, request)
+    check_data_kept(services, caller, first)
     release = _release_with_secrets if request.secrets or request.remove_secrets else _release
     subject = f"the change of the settings of {request.app}"
     return Work("deploy.settings", subject, lambda emit: release(services, caller, request, first, emit))
@@ -108,6 +111,7 @@ async def plan_change(services: AppComponents, caller: Caller, request: Settings
         "changes": change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal),
         "secrets": secrets,
         "notices": notices,
+        "detached": detached_data(services.ledger.state, draft),
     }
 
 

@@ -182,6 +182,7 @@ class SettingsPlan(TypedDict):
     changes: list[SettingChange]  # Settings that would change
     secrets: list[SettingChange]  # The app's own secrets that would be set or removed, by name and without values
     notices: list[str]  # What else to know, one sentence each
+    detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
 
 
 class ReleaseDetails(Release):
@@ -402,6 +403,7 @@ class Plan(TypedDict):
     steps: list[Step]  # Steps in order
     reasons: list[str]  # Reasons for the plan, one sentence each
     changes: list[SettingChange]  # Settings that change, which are also steps
+    detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
     container: NotRequired[ContainerInputs]  # Present if the release is a container
     limits: NotRequired[list[str]]  # A container's limits, one phrase each, with the responding node's settings
     ports: NotRequired[list[PlannedPort]]  # A container's published ports; `app_port` is 0 if its image decides

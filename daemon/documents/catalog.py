@@ -92,6 +92,7 @@ class CatalogUpdate(TypedDict):
     saved: list[str]  # The volumes and databases that are saved first
     not_saved: list[str]  # Its data that is not saved, and that a rollback therefore leaves as it is
     questions: list[CatalogQuestion]  # New questions, which have no answer yet
+    detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
 
 
 class CatalogLine(ProjectLine):

@@ -50,6 +50,7 @@ class ProjectPlan(TypedDict):
     left_out: list[str]  # Files with secrets, and data folders; no build or release gets them from the bundle
     orphans: list[str]  # Apps of the project whose service has left the file; `prune` removes them
     notes: list[str]  # Ignored keys and other things to know, one sentence each
+    detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
     without: NotRequired[list[str]]  # Unsupported keys that are left out, by the request or by an earlier deploy
 
 

@@ -21,7 +21,7 @@ from scheduler.manifest.flat_yaml import check_key, unflatten
 from scheduler.manifest.image_volumes import with_inherited
 from scheduler.manifest.manifest import DETECTED, Installed, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
-from scheduler.manifest.redeploys import carried_settings, check_volumes_kept, with_settings
+from scheduler.manifest.redeploys import carried_settings, with_settings
 from scheduler.manifest.resources import as_detected
 
 Stored = dict[str, str | None]
@@ -88,8 +88,6 @@ def _draft_redeploy(file: AppYaml, base: Release, unedited: AppYaml | None, inhe
         what = f"the detected settings cannot keep these of {name}: {keys}"
         hint = f"deploy with an app.yaml, or first remove them with `freecloud apps unset {name} KEY`"
         raise UsageError(what, why=error.what, hint=hint, code="app.settings") from error
-    if "volumes" not in typed:
-        check_volumes_kept(draft.manifest, base)
     if not carried:
         return draft
     return replace(draft, notices=(*draft.notices, f"keeping from release {base.number}: {keys}"))

@@ -7,7 +7,6 @@ import re
 from collections.abc import Collection, Mapping
 
 from consensus.ledger.records import Release
-from mesh.errors import UsageError
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import Manifest, decode_manifest
@@ -63,14 +62,3 @@ def with_settings(name: str, file: AppYaml, settings: Mapping[str, str]) -> AppY
     """Write a detected manifest with other settings. Its comments stay, because some instruct the node."""
     comments = "".join(f"{line}\n" for line in file.text.split("\n") if line.startswith("#"))
     return AppYaml(unflatten(name, {**file.settings, **settings}) + comments)
-
-
-def check_volumes_kept(manifest: Manifest, base: Release) -> None:
-    """Refuse a detected manifest that lacks a volume of the running release, such as one that its image declared."""
-    names = {each.name for each in manifest.volumes}
-    if lost := [each.name for each in decode_manifest(base.manifest).volumes if each.name not in names]:
-        raise UsageError(
-            f"the detected settings would detach the volume {lost[0]} from {base.app}",
-            hint=f"deploy with an app.yaml, or first run `freecloud apps set {base.app} 'volumes={{}}'`",
-            code="app.settings",
-        )

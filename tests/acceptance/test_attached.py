@@ -333,7 +333,7 @@ def test_an_app_that_changes_its_database_is_told_where_its_data_stays(
     manifest = Path(guestbook_on("trial", tmp_path / "app"))
     assert first.run("deploy", "--manifest", str(manifest)).status == 0
     manifest.write_text(manifest.read_text().replace("{engine: trial}", "true"))
-    moved = first.run("deploy", "--manifest", str(manifest))
+    moved = first.run("deploy", "--manifest", str(manifest), "--detach-data")
     assert (moved.status, "its data stays in trial" in moved.out + moved.err) == (0, True), moved.err
     assert first.run("db", "detach", "trial").status == 0
     assert "cannot use the engine trial: it was detached" in first.run("apps", "rollback", "guestbook").err

@@ -174,7 +174,7 @@ def test_an_apps_key_follows_its_releases_and_can_be_replaced(mesh: Cluster, tmp
     succeeds(first.run("deploy", "--manifest", write_app(tmp_path, "blog", bucket="blog-one")))
     old = key_of(first, "blog")
     assert first.client.get("/v1/apps/blog")["bucket"] == "blog-one"
-    succeeds(second.run("deploy", "--manifest", write_app(tmp_path, "blog", bucket="blog-two")))
+    succeeds(second.run("deploy", "--manifest", write_app(tmp_path, "blog", bucket="blog-two"), "--detach-data"))
     wait_until("the new release serves", lambda: ask(first, "blog", "/environment/")["BUCKET_NAME"] == "blog-two")
     succeeds(first.run("apps", "rollback", "blog"))
     wait_until("the first key is back", lambda: key_of(first, "blog") == old)
@@ -186,7 +186,7 @@ def test_an_apps_key_follows_its_releases_and_can_be_replaced(mesh: Cluster, tmp
     new = wait_until("it has a new key", lambda: (key := key_of(first, "blog")) != old and key)
     assert refusal(s3_client(second, new).list_objects_v2, Bucket="blog-one") == ""
 
-    succeeds(first.run("deploy", "--manifest", write_app(tmp_path, "blog")))
+    succeeds(first.run("deploy", "--manifest", write_app(tmp_path, "blog"), "--detach-data"))
     wait_until("it has no key", lambda: "AWS_ACCESS_KEY_ID" not in ask(first, "blog", "/environment/"))
     succeeds(first.run("apps", "remove", "blog"))
     assert [key for key in first.client.get("/v1/s3/keys")["keys"] if key["app"] == "blog"] == []

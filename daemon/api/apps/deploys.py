@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from typing import Any
 
 from daemon.api.apps.secrets import check_names
 from daemon.api.body import json_of
@@ -33,6 +34,7 @@ DEPLOY = schema(
     author="string",
     subject="string",
     no_page_check="boolean",
+    detach_data="boolean",
 )
 CHANGE = schema(
     (),
@@ -43,6 +45,7 @@ CHANGE = schema(
     remove_secrets="string[]",
     base="integer",
     no_page_check="boolean",
+    detach_data="boolean",
 )
 
 
@@ -57,20 +60,20 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
     deployment = Deployment(file, wanted.get("bundle"), images, unedited, origin, refresh, commit)
     deployment = replace(deployment, front_page=front_page_in(wanted))
-    return JobProgress(call, await call.services.deploys.deploy_app(caller_of(call), deployment))
+    return JobProgress(call, await call.services.deploys.deploy_app(caller_of(call, wanted), deployment))
 
 
 async def change_settings(call: Call) -> Lines[DeployLine]:
-    change = await _read_change(call)
-    return JobProgress(call, await call.services.deploys.change_settings(caller_of(call), change))
+    body = await json_of(call, CHANGE)
+    change = _read_change(call, body)
+    return JobProgress(call, await call.services.deploys.change_settings(caller_of(call, body), change))
 
 
 async def plan_settings(call: Call) -> SettingsPlan:
-    return await plan_change(call.services, Caller(call.principal), await _read_change(call))
+    return await plan_change(call.services, Caller(call.principal), _read_change(call, await json_of(call, CHANGE)))
 
 
-async def _read_change(call: Call) -> SettingsChange:
-    body = await json_of(call, CHANGE)
+def _read_change(call: Call, body: dict[str, Any]) -> SettingsChange:
     unset, remove, remove_secrets = (
         list(dict.fromkeys(body.get(key) or ())) for key in ("unset", "remove", "remove_secrets")
     )

@@ -64,8 +64,9 @@ async def plan_update(call: Call) -> CatalogUpdate:
 
 
 async def update(call: Call) -> Lines[CatalogLine]:
-    request = _request(call.path("name"), await json_of(call, UPDATE))
-    return JobProgress(call, await call.services.deploys.update_program(caller_of(call), request))
+    body = await json_of(call, UPDATE)
+    request = _request(call.path("name"), body)
+    return JobProgress(call, await call.services.deploys.update_program(caller_of(call, body), request))
 
 
 def _request(name: str, body: dict[str, Any]) -> CatalogRequest:

@@ -22,7 +22,7 @@ CHECK = schema((), entry="string", bundle="string")
 INSTALL = schema(
     (), entry="string", bundle="string", name="string", answers="object", reuse_data="boolean", folders="object"
 )
-UPDATE = schema((), entry="string", bundle="string", answers="object")
+UPDATE = schema((), entry="string", bundle="string", answers="object", detach_data="boolean")
 
 PATH = "/v1/installations/{name}"
 

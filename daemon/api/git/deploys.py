@@ -28,4 +28,4 @@ async def deploy_repository(call: Call) -> Lines[DeployLine]:
         raise UsageError("field 'poll_s' needs 'follow'")
     check_poll(poll_s)
     request = GitDeployment(source, name, refresh, follow, poll_s, front_page_in(wanted), strings_of(wanted, "secrets"))
-    return JobProgress(call, await call.services.deploys.deploy_repository(caller_of(call), request))
+    return JobProgress(call, await call.services.deploys.deploy_repository(caller_of(call, wanted), request))

@@ -37,6 +37,7 @@ DEPLOY = schema(
     follow="boolean",
     poll_s="integer",
     no_page_check="boolean",
+    detach_data="boolean",
 )
 CHANGE = schema((), paused="boolean", poll_s="integer", new_webhook_secret="boolean", signing_token="string")
 CREDENTIAL = schema(("url",), url="string", username="string", token="string")

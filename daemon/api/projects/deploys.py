@@ -23,16 +23,15 @@ E = TypeVar("E", bound=Enum)
 
 
 async def deploy_project(call: Call) -> Lines[ProjectLine]:
-    deployment = await _read(call)
-    return JobProgress(call, await call.services.deploys.deploy_project(caller_of(call), deployment))
+    wanted = await json_of(call, DEPLOY)
+    return JobProgress(call, await call.services.deploys.deploy_project(caller_of(call, wanted), _read(wanted)))
 
 
 async def plan_project(call: Call) -> ProjectPlan:
-    return await plan_deploy(call.services, call.principal, await _read(call))
+    return await plan_deploy(call.services, call.principal, _read(await json_of(call, DEPLOY)))
 
 
-async def _read(call: Call) -> ProjectDeployment:
-    wanted = await json_of(call, DEPLOY)
+def _read(wanted: dict[str, Any]) -> ProjectDeployment:
     contents = {path: text.encode() for path, text in strings_of(wanted, "texts").items()}
     contents |= {path: decode_base64(text, "binaries") for path, text in strings_of(wanted, "binaries").items()}
     ids = tuple(wanted.get("folder_ids") or ())

@@ -38,6 +38,7 @@ DEPLOY = schema(
     without="string[]",
     prune="boolean",
     no_page_check="boolean",
+    detach_data="boolean",
 )
 """The body of a plan and of a deploy. docs/guides/compose.md describes the fields."""
 

@@ -23,6 +23,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.projects.reports import ProjectReport
+from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.serving import why_down
@@ -33,6 +34,7 @@ from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError, RefusedError, UsageError
 from mesh.rpc.failures import sole_error
+from scheduler.detached_data import detached_data
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.flat_yaml import flatten
 from scheduler.manifest.manifest import Installed
@@ -80,6 +82,9 @@ async def check_update(
         for app in drafts
     )
     saved, not_saved = data_of(state, members)
+    detached = [text for draft in drafts.values() for text in detached_data(state, draft)]
+    if not is_plan:
+        require_consent(caller, detached)
     plan: CatalogUpdate = {
         "name": name,
         "title": entry.record.title,
@@ -91,6 +96,7 @@ async def check_update(
         "saved": saved,
         "not_saved": not_saved,
         "questions": [question_document(each) for each in asked],
+        "detached": detached,
     }
     plan["changes"] += [f"{app} is no longer in the entry, and stays as it is" for app in members if app not in drafts]
     return CheckedUpdate(plan, releases, drafts, bundle)

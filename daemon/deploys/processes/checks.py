@@ -17,13 +17,14 @@ from daemon.documents.apps import Step
 from daemon.web.auth import Principal, granted
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ManifestError, UsageError
+from scheduler.detached_data import detached_data
 from scheduler.ingress.guarded_apps import settings_after_rollback
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft, draft_process
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 
-FOR_PROCESSES = Caller(Principal("the deploy of its main app", granted(("deploy", "data"))))
-"""A process inherits its access from the main app's release, which was checked against the rights of its caller."""
+FOR_PROCESSES = Caller(Principal("the deploy of its main app", granted(("deploy", "data"))), may_detach_data=True)
+"""The deploy of the main app has checked the releases of its processes against its caller's rights and consent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,7 @@ class CheckedProcesses:
     new: list[str] = field(default_factory=list)
     adopted: list[str] = field(default_factory=list)  # separate apps that become processes
     notices: list[str] = field(default_factory=list)
+    detached: list[str] = field(default_factory=list)  # the data that they would leave behind
 
 
 async def check_processes(services: AppComponents, principal: Principal, draft: Draft) -> CheckedProcesses:
@@ -53,6 +55,7 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
             continue
         edits = draft.joining.edits if draft.joining is not None and draft.joining.app == app else {}
         checked.drafts[app] = process = await checked_draft(services, main, app, file, edits)
+        checked.detached.extend(detached_data(state, process))
         if app not in state.apps:
             checked.new.append(app)
         elif main_app_of(state, app) != main.name:
@@ -68,8 +71,8 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
 
 async def plan_processes(
     services: AppComponents, principal: Principal, draft: Draft, steps: list[Step], notices: list[str]
-) -> None:
-    """Add what becomes of an app's processes to the preview of its deploy."""
+) -> list[str]:
+    """Add what becomes of an app's processes to the preview of its deploy. Return the data that they would lose."""
     state, checked = services.ledger.state, await check_processes(services, principal, draft)
     for app, process in checked.drafts.items():
         sign, verb = ("+", "start") if app in checked.new else ("~", "release")
@@ -78,6 +81,7 @@ async def plan_processes(
     running = [app for app in unlisted if not state.runs.is_stopped(app)]
     steps += [{"sign": "-", "text": f"then stop the process {app}, which is no longer listed"} for app in running]
     notices += checked.notices
+    return checked.detached
 
 
 def _check_adoption(services: AppComponents, principal: Principal, draft: Draft, process: Manifest) -> None:

@@ -13,11 +13,13 @@ from daemon.deploys.processes.checks import CheckedProcesses, check_processes
 from daemon.deploys.processes.following import Followed, Following
 from daemon.deploys.processes.unfinished import Unfinished, read_unfinished, write_unfinished
 from daemon.deploys.projects.checkpoints import Saved, lock_of, mark_success, rollback_command, take_checkpoint
+from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.rollouts import deploy_line, follow_release, pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
+from scheduler.detached_data import detached_data
 from scheduler.manifest.drafts import Draft
 from scheduler.planning.model import serving_release
 
@@ -67,6 +69,7 @@ class GroupRelease:
         draft = await self._make_draft()  # another deploy may have had the lock
         services.scheduler.check(draft.manifest)
         checked = await check_processes(services, self._caller.principal, draft)
+        require_consent(self._caller, [*detached_data(services.ledger.state, draft), *checked.detached])
         if draft.joining is not None:
             await self._drop_repeated_secrets(draft.joining.app)
         if notices := [*checked.notices, *self._own_secret_notices(checked)]:

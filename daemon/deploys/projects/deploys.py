@@ -24,6 +24,7 @@ from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
 from daemon.deploys.projects.switching import start_service
 from daemon.deploys.removal import remove_app
+from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.serving import why_down
 from daemon.deploys.views.replica_remarks import remarks_of
@@ -40,6 +41,7 @@ async def accept_project(services: AppComponents, caller: Caller, deployment: Pr
     request = await load_request(services, deployment)
     checked = await check_project(services, caller.principal, request)
     _check_folders(request, checked)
+    require_consent(caller, checked.detached)
     project = checked.translation.project
     subject = f"the deploy of the project {project}"
     order = DeployOrder(services)
@@ -103,6 +105,7 @@ class _ProjectDeploy:
             self._services, self._caller.principal, self._request, held, self._emit_for
         ).run()
         _check_folders(self._request, checked)
+        require_consent(self._caller, checked.detached)
         self._report.notes = checked.notes
         self._cautions += [(service, each.warning) for service, each in prepared.items() if each.warning]
         if any(each.is_changed for each in prepared.values()):

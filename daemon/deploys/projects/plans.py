@@ -29,6 +29,7 @@ from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
 from mesh.port_keys import port_number, show_port
+from scheduler.detached_data import detached_data
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.manifest import DATABASE, Manifest
 from scheduler.manifest.published import published, without_ports
@@ -50,6 +51,7 @@ class CheckedProject:
     orphans: list[str]  # in the order of their removal
     handovers: list[Handover]
     notes: list[str]
+    detached: list[str]  # the data that its services would leave behind
 
 
 async def check_project(
@@ -99,7 +101,8 @@ async def check_project(
     manifests = {service: each.manifest for service, each in drafts.items()}
     after = _predecessors(manifests, apps, moving)
     ordered = {service: apps[service] for service in _order(after, moving)}
-    return CheckedProject(translation, ordered, manifests, after, orphans, moving, notes)
+    detached = [text for draft in drafts.values() for text in detached_data(state, draft)]
+    return CheckedProject(translation, ordered, manifests, after, orphans, moving, notes, detached)
 
 
 def _own_port_notices(services: AppComponents, manifest: Manifest) -> list[str]:
@@ -195,6 +198,7 @@ async def plan_deploy(services: AppComponents, principal: Principal, deployment:
         "left_out": left_out(request, checked.translation),
         "orphans": checked.orphans,
         "notes": checked.notes,
+        "detached": checked.detached,
         "without": list(request.project.without),
     }
 

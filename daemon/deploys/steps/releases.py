@@ -14,6 +14,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.checks import own_servers, volume_notices
+from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
@@ -86,6 +87,7 @@ async def release_one_app(
     notices, images = volume_notices(services, draft), None
     for attempt in range(ATTEMPTS):
         draft = await make_draft() if attempt else draft
+        check_data_kept(services, caller, draft)
         if draft.manifest.container is not None:
             from daemon.deploys.steps.images import ReleaseImages
 

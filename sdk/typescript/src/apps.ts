@@ -6,6 +6,7 @@ import {
   type DeployOptions,
   type GitSource,
   type ImageSource,
+  type ReleaseOptions,
   rollout,
   type RolloutOptions,
 } from "./deploy.js";
@@ -20,7 +21,7 @@ const GIT_URL = /^((https?|ssh|git):\/\/|[\w.-]+@[\w.-]+:)/i;
 
 export type DeployFolder = (mesh: Mesh, folder: string, options: DeployOptions) => Promise<api.DeployLine>;
 
-export interface SettingsOptions extends RolloutOptions {
+export interface SettingsOptions extends ReleaseOptions {
   /** Keys that return to the manifest's value. */
   unset?: string[];
   /** Keys that are removed, even if the manifest has them. */
@@ -70,8 +71,8 @@ export class Apps {
   /** Change settings, such as `{ "env.MODE": "fast" }`, in one release, and wait until it is healthy. */
   async set(name: string, values: Record<string, string | number | boolean>, options: SettingsOptions = {}) {
     const set = Object.fromEntries(Object.entries(values).map(([key, value]) => [key, settingText(key, value)]));
-    const { unset, remove, secrets, removeSecrets } = options;
-    const body = { set, unset, remove, secrets, remove_secrets: removeSecrets };
+    const { unset, remove, secrets, removeSecrets, detachData } = options;
+    const body = { set, unset, remove, secrets, remove_secrets: removeSecrets, detach_data: detachData };
     return rollout(this.#mesh, route`/v1/apps/${name}/settings`, body, options);
   }
 

@@ -11,7 +11,12 @@ export interface RolloutOptions extends CallOptions {
   onProgress?: (line: DeployLine) => void;
 }
 
-export interface DeployOptions extends RolloutOptions {
+export interface ReleaseOptions extends RolloutOptions {
+  /** Go ahead even if the app loses the use of a volume, a database or a bucket. */
+  detachData?: boolean;
+}
+
+export interface DeployOptions extends ReleaseOptions {
   /** The default is the manifest's, the folder's, the repository's or the image's. */
   name?: string;
   /** Stored as the app's own secrets, from this release on. */
@@ -79,8 +84,9 @@ export async function checkSameProject(node: Detector, name: string, ids: string
 }
 
 export function deployGit(mesh: Mesh, { git, ...place }: GitSource, options: DeployOptions): Promise<DeployLine> {
-  const { name, secrets, process, dockerfile } = options;
-  return rollout(mesh, "/v1/git/deploys", { url: git, ...place, name, secrets, process, dockerfile }, options);
+  const { name, secrets, process, dockerfile, detachData } = options;
+  const body = { url: git, ...place, name, secrets, process, dockerfile, detach_data: detachData };
+  return rollout(mesh, "/v1/git/deploys", body, options);
 }
 
 export async function deployImage(
@@ -128,7 +134,8 @@ export async function release(mesh: Mesh, prepared: Prepared, options: DeployOpt
     const bundle = (await upload?.json<Bundle>())?.bundle;
     mayMove = hadNoEffect;
     await storeSecrets(send, false);
-    progress = await send({ ...call, headers: CANCEL_ON_ABORT, body: { manifest, bundle, ...prepared.fields } });
+    const body = { manifest, bundle, ...prepared.fields, detach_data: options.detachData };
+    progress = await send({ ...call, headers: CANCEL_ON_ABORT, body });
     return outcomeOf(progress, options);
   };
   try {

@@ -131,7 +131,7 @@ def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
 def test_the_removal_of_an_app_names_the_database_that_it_used_last(node, deploy):
     deploy("moved", POSTGRES)
     printed(node, "create", "moved_copy")
-    deploy("moved", "database: {engine: moved_copy}\n")
+    deploy("moved", "database: {engine: moved_copy}\n", "--detach-data")
     assert node.client.delete("/v1/apps/moved")["effects"]["postgres_database"] == "moved_copy"
     for name in ("moved", "moved_copy"):
         printed(node, "drop", name, "--yes")
@@ -251,15 +251,16 @@ def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine
     psycopg.connect(url).close()
     assert "it is used by reader" in deploy("copy", POSTGRES, status=1)
 
-    deploy("reader", "database: true\n")
+    assert "would no longer use the database copy" in deploy("reader", "database: true\n", status=4)
+    deploy("reader", "database: true\n", "--detach-data")
     with pytest.raises(psycopg.OperationalError, match="permission denied for database"):
         psycopg.connect(url)
     node.client.post("/v1/apps/reader/rollback", {"to": 1})
     psycopg.connect(url).close()
-    deploy("reader", "database: true\n")
+    deploy("reader", "database: true\n", "--detach-data")
 
     assert "using the existing PostgreSQL database copy" in deploy("copy", POSTGRES)
-    assert "it is the database of copy" in deploy("reader", "database: {engine: copy}\n", status=4)
+    assert "it is the database of copy" in deploy("reader", "database: {engine: copy}\n", "--detach-data", status=4)
     with pytest.raises(FreecloudError, match="it is the database of copy"):
         node.client.post("/v1/apps/reader/rollback", {"to": 1})
 

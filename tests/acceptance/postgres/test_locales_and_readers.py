@@ -130,7 +130,7 @@ def test_a_deploy_creates_the_locale_and_refuses_to_change_it(node, deploy, tmp_
     run(node, "db", "backup", path := str(tmp_path / "swedish.sql"), "--database", "swedish")
     printed(node, "create", "swedish-c", "--locale", "C")
     run(node, "db", "restore", path, "--database", "swedish-c")
-    deploy("swedish", "database: {engine: swedish-c}\n")
+    deploy("swedish", "database: {engine: swedish-c}\n", "--detach-data")
     run(node, "apps", "start", "swedish")
     with psycopg.connect(url_of(node, "swedish")) as session:
         assert value(session, ORDER) == BY_CODE_POINT

@@ -112,7 +112,7 @@ def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, depl
     assert "lacks the current data of" in run(node, "db", "backup", str(tmp_path / "default.sql"))
 
     run(node, "db", "postgres", "create", "news-copy")
-    said = deploy("news", "database: {engine: news-copy, extensions: [vector]}\n")
+    said = deploy("news", "database: {engine: news-copy, extensions: [vector]}\n", "--detach-data")
     assert "news-jobs shared the database of news, and stays on news" in said
     with session(node, "news") as copy:
         assert copy.execute("SELECT '[1]'::vector::text").fetchone() == ("[1]",)

@@ -11,6 +11,7 @@ import pytest
 from daemon.client import Client
 from mesh.errors import ConflictError, RefusedError
 from tests.e2e.cluster import Cluster, Daemon, wait_until
+from tests.e2e.dialog import dialog
 from tests.e2e.live import Live
 from tests.e2e.sample_app import App, app, worked
 from tests.unit.apps.source.test_git_commit import git
@@ -44,7 +45,7 @@ def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp
     app.until_answered("deep blue", "/COLOUR")
 
     changes = ("env.MODE: first -> second", "database: true -> (not set)")
-    planned, done = worked(app.deploy("second", "--plan")), app.deploy("second")
+    planned, done = worked(app.deploy("second", "--plan")), app.deploy("second", "--detach-data")
     assert all(change in planned and change in done.err for change in changes), done.err
     mesh.wait_applied()
     shown = [line.split(None, 2) for line in worked(app.apps("show")).splitlines()]
@@ -161,3 +162,18 @@ def test_a_secret_is_generated_once_and_only_for_the_release_that_asks_for_it(ap
     assert len(generated) == 64
     worked(app.deploy("fourth", generated_secrets=["KEY"]))
     assert key() == generated
+
+
+def test_a_release_that_leaves_data_behind_needs_consent(mesh: Cluster, app: App) -> None:
+    worked(app.deploy("first", bucket=f"{app.name}-old"))
+    refused = app.apps("set", f"bucket={app.name}-new", node=app.one)
+    assert (refused.status, f"would no longer use the bucket {app.name}-old" in refused.err) == (4, True), refused.err
+    with dialog(app.one, "apps", "set", app.name, f"bucket={app.name}-new") as user:
+        user.answer("Go ahead without that data?", "y")
+        assert user.finish() == 0
+
+    planned = app.deploy("second", "--plan", "--json", bucket=f"{app.name}-old").json
+    assert planned["detached"] == [f"{app.name} would no longer use the bucket {app.name}-new"]
+    assert app.deploy("second", bucket=f"{app.name}-old").status == 4
+    mesh.wait_applied()
+    assert (app.show()["release"], app.show()["bucket"]) == (2, f"{app.name}-new")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import cast
 
 from freecloud._addresses import route
-from freecloud._async.deploys import AsyncDeploy, Progress, roll_out
+from freecloud._async.deploys import AsyncDeploy, Progress, consent, roll_out
 from freecloud._async.session import AsyncSession
 from freecloud._async.streams import AsyncLogs, opened, run_operation
 from freecloud._request import OPERATION_S, Request
@@ -57,6 +57,7 @@ class AsyncApps:
         ref: str | None = None,
         path: str | None = None,
         follow: bool = False,
+        detach_data: bool = False,
         on_progress: Progress | None = None,
     ) -> DeployLine:
         """Deploy an app, wait until it is healthy, and return the last line of the progress, which has its `urls`.
@@ -72,6 +73,7 @@ class AsyncApps:
             ref: With a URL, the branch, tag or commit.
             path: With a URL, the app's folder or manifest in the repository.
             follow: With a URL, also deploy each new commit.
+            detach_data: Go ahead even if the app loses the use of a volume, a database or a bucket.
 
         Raises:
             DeployError: The release did not become healthy. It has the cause and the log.
@@ -87,12 +89,12 @@ class AsyncApps:
             return await roll_out(
                 self._session,
                 "/v1/git/deploys",
-                body | {"process": process, "secrets": dict(secrets or {})},
+                body | {"process": process, "secrets": dict(secrets or {})} | consent(detach_data),
                 on_progress,
             )
         if ref or path or follow:
             raise UsageError("`ref`, `path` and `follow` need the URL of a Git repository")
-        deploy = AsyncDeploy(self._session, name, secrets or {}, on_progress, process)
+        deploy = AsyncDeploy(self._session, name, secrets or {}, on_progress, process, detach_data)
         return await (deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile))
 
     async def settings(self, name: str) -> builtins.list[Setting]:
@@ -107,6 +109,7 @@ class AsyncApps:
         remove: Sequence[str] = (),
         secrets: Mapping[str, str] | None = None,
         remove_secrets: Sequence[str] = (),
+        detach_data: bool = False,
         on_progress: Progress | None = None,
     ) -> DeployLine:
         """Change settings such as `resources.memory` or `env.MODE` in one new release, and wait as `deploy` does.
@@ -114,12 +117,14 @@ class AsyncApps:
         Args:
             unset: Keys that return to the manifest's value or the default, as with `freecloud apps unset`.
             remove: Keys to remove, even if the manifest has them.
+            detach_data: As for `deploy`.
         """
         lists = {"unset": unset, "remove": remove, "remove_secrets": remove_secrets}
         body = {key: [keys] if isinstance(keys, str) else [*keys] for key, keys in lists.items()}
         texts = {key: _setting_text(key, value) for key, value in (values or {}).items()}
         path = route("/v1/apps/{}/settings", name)
-        return await roll_out(self._session, path, {**body, "set": texts, "secrets": dict(secrets or {})}, on_progress)
+        change = {**body, "set": texts, "secrets": dict(secrets or {}), **consent(detach_data)}
+        return await roll_out(self._session, path, change, on_progress)
 
     async def scale(self, name: str, replicas: int) -> Scaled:
         """Set the number of replicas, without waiting for them."""

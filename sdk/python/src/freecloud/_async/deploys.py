@@ -38,6 +38,11 @@ OUTPUT_LINES_KEPT = 200
 UPLOAD_S = 600.0
 
 
+def consent(detach_data: bool) -> dict[str, Any]:
+    """Return the field that consents to a release that leaves data behind. Older nodes do not know it."""
+    return {"detach_data": True} if detach_data else {}
+
+
 async def roll_out(
     session: AsyncSession, path: str, body: Mapping[str, Any], on_progress: Progress | None, only: Address | None = None
 ) -> DeployLine:
@@ -72,6 +77,7 @@ class AsyncDeploy:
     secrets: Mapping[str, str]
     on_progress: Progress | None
     process: str | None
+    detach_data: bool = False
 
     async def image(self, image: str, port: int | None) -> DeployLine:
         found = await self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -89,7 +95,7 @@ class AsyncDeploy:
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
         await self.session.post("/v1/apps/plan", body, repeatable=True)
         await self._store_secrets(found["name"], text)
-        return await roll_out(self.session, "/v1/apps", body, self.on_progress)
+        return await roll_out(self.session, "/v1/apps", body | consent(self.detach_data), self.on_progress)
 
     async def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -120,6 +126,7 @@ class AsyncDeploy:
     async def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
         upload = Request("POST", "/v1/bundles", content=content, repeatable=True, timeout=UPLOAD_S)
+        body = body | consent(self.detach_data)
         attempts_left = len(self.session.addresses)
         while True:
             node = None

@@ -8,10 +8,10 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.consent import add_detach_flag
 from cli.commands.app_settings import COMMIT_DIGITS
 from cli.commands.deploy_progress import follow_rollout
 from cli.commands.secrets import piped_value
+from cli.consent import add_detach_flag
 from cli.options import Run, about, client_of, duration_ms, verb, verbs
 from daemon.client import segment
 from mesh.errors import UsageError

@@ -13,7 +13,7 @@ from typing import cast
 
 from freecloud._addresses import route
 from freecloud._request import OPERATION_S, Request
-from freecloud._sync.deploys import Deploy, Progress, roll_out
+from freecloud._sync.deploys import Deploy, Progress, consent, roll_out
 from freecloud._sync.session import Session
 from freecloud._sync.streams import Logs, opened, run_operation
 from freecloud.documents.apps import (
@@ -58,6 +58,7 @@ class Apps:
         ref: str | None = None,
         path: str | None = None,
         follow: bool = False,
+        detach_data: bool = False,
         on_progress: Progress | None = None,
     ) -> DeployLine:
         """Deploy an app, wait until it is healthy, and return the last line of the progress, which has its `urls`.
@@ -73,6 +74,7 @@ class Apps:
             ref: With a URL, the branch, tag or commit.
             path: With a URL, the app's folder or manifest in the repository.
             follow: With a URL, also deploy each new commit.
+            detach_data: Go ahead even if the app loses the use of a volume, a database or a bucket.
 
         Raises:
             DeployError: The release did not become healthy. It has the cause and the log.
@@ -88,12 +90,12 @@ class Apps:
             return roll_out(
                 self._session,
                 "/v1/git/deploys",
-                body | {"process": process, "secrets": dict(secrets or {})},
+                body | {"process": process, "secrets": dict(secrets or {})} | consent(detach_data),
                 on_progress,
             )
         if ref or path or follow:
             raise UsageError("`ref`, `path` and `follow` need the URL of a Git repository")
-        deploy = Deploy(self._session, name, secrets or {}, on_progress, process)
+        deploy = Deploy(self._session, name, secrets or {}, on_progress, process, detach_data)
         return deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile)
 
     def settings(self, name: str) -> builtins.list[Setting]:
@@ -108,6 +110,7 @@ class Apps:
         remove: Sequence[str] = (),
         secrets: Mapping[str, str] | None = None,
         remove_secrets: Sequence[str] = (),
+        detach_data: bool = False,
         on_progress: Progress | None = None,
     ) -> DeployLine:
         """Change settings such as `resources.memory` or `env.MODE` in one new release, and wait as `deploy` does.
@@ -115,12 +118,14 @@ class Apps:
         Args:
             unset: Keys that return to the manifest's value or the default, as with `freecloud apps unset`.
             remove: Keys to remove, even if the manifest has them.
+            detach_data: As for `deploy`.
         """
         lists = {"unset": unset, "remove": remove, "remove_secrets": remove_secrets}
         body = {key: [keys] if isinstance(keys, str) else [*keys] for key, keys in lists.items()}
         texts = {key: _setting_text(key, value) for key, value in (values or {}).items()}
         path = route("/v1/apps/{}/settings", name)
-        return roll_out(self._session, path, {**body, "set": texts, "secrets": dict(secrets or {})}, on_progress)
+        change = {**body, "set": texts, "secrets": dict(secrets or {}), **consent(detach_data)}
+        return roll_out(self._session, path, change, on_progress)
 
     def scale(self, name: str, replicas: int) -> Scaled:
         """Set the number of replicas, without waiting for them."""

@@ -39,6 +39,11 @@ OUTPUT_LINES_KEPT = 200
 UPLOAD_S = 600.0
 
 
+def consent(detach_data: bool) -> dict[str, Any]:
+    """Return the field that consents to a release that leaves data behind. Older nodes do not know it."""
+    return {"detach_data": True} if detach_data else {}
+
+
 def roll_out(
     session: Session, path: str, body: Mapping[str, Any], on_progress: Progress | None, only: Address | None = None
 ) -> DeployLine:
@@ -73,6 +78,7 @@ class Deploy:
     secrets: Mapping[str, str]
     on_progress: Progress | None
     process: str | None
+    detach_data: bool = False
 
     def image(self, image: str, port: int | None) -> DeployLine:
         found = self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -90,7 +96,7 @@ class Deploy:
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
         self.session.post("/v1/apps/plan", body, repeatable=True)
         self._store_secrets(found["name"], text)
-        return roll_out(self.session, "/v1/apps", body, self.on_progress)
+        return roll_out(self.session, "/v1/apps", body | consent(self.detach_data), self.on_progress)
 
     def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -121,6 +127,7 @@ class Deploy:
     def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
         upload = Request("POST", "/v1/bundles", content=content, repeatable=True, timeout=UPLOAD_S)
+        body = body | consent(self.detach_data)
         attempts_left = len(self.session.addresses)
         while True:
             node = None

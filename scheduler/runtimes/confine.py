@@ -16,6 +16,7 @@ environment). It imports nothing from the project, because only this file is mou
     oom_score     the OOM score adjustment, so that the kernel kills the app before the daemon
     uid, gid      the user and group to switch to, without supplementary groups
     drop_capabilities   drop all capabilities, including those that root would regain on exec
+    reads_own_files     then regain the right to read the user's own files whatever their mode, if the kernel allows it
     landlock      {"read": [paths], "write": [paths]}: deny all other paths, and signals to outside processes
     scoped        use Landlock scoping to deny abstract unix sockets and signals outside the sandbox
     seccomp       "base", or "no-unix" to deny unix sockets too, if the path of the daemon's socket is reachable
@@ -45,7 +46,8 @@ import sys
 from typing import Any
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER, PR_SET_NO_NEW_PRIVS = 1, 36, 38
-PR_CAPBSET_DROP = 24
+PR_SET_DUMPABLE, PR_CAPBSET_DROP, PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE = 4, 24, 47, 2
+CAP_DAC_READ_SEARCH = 2
 CAPABILITY_VERSION_3 = 0x20080522
 SECCOMP_SET_MODE_FILTER, SECCOMP_NEW_LISTENER, SECCOMP_KILLABLE_WAIT = 1, 1 << 3, 1 << 5
 CLOSE_RANGE, LANDLOCK_CREATE_RULESET, LANDLOCK_ADD_RULE, LANDLOCK_RESTRICT_SELF = 436, 444, 445, 446
@@ -145,6 +147,8 @@ def main() -> None:
         go_to(options["cwd"])  # as whom we have become: a folder that the app itself cannot reach is of no use to it
     if options.get("drop_capabilities"):
         drop_capabilities()
+    if options.get("reads_own_files") and can_read_own_files():
+        read_own_files()
     if options.get("death_signal"):
         die_with_parent(options["death_signal"])
     if "landlock" in options or "seccomp" in options or options.get("scoped"):
@@ -223,9 +227,7 @@ def mount_privately(mounts: dict[str, Any]) -> None:
     uid, gid = os.getuid(), os.getgid()
     check(_libc.unshare(CLONE_NEWNS | CLONE_NEWIPC | (CLONE_NEWUSER if uid else 0)), "cannot create a mount namespace")
     if uid:
-        write_file("/proc/self/setgroups", "deny")
-        write_file("/proc/self/uid_map", f"{uid} {uid} 1")
-        write_file("/proc/self/gid_map", f"{gid} {gid} 1")
+        map_own_ids(uid, gid)
     mount("none", "/", MS_REC | MS_SLAVE)
     for path, source in mounts["files"].items():
         if os.access(path, os.F_OK):
@@ -244,6 +246,12 @@ def mount_privately(mounts: dict[str, Any]) -> None:
             bind(source, target, writable=path in mounts["write"])
         os.close(fd)
     os.umask(umask)
+
+
+def map_own_ids(uid: int, gid: int) -> None:
+    write_file("/proc/self/setgroups", "deny")
+    write_file("/proc/self/uid_map", f"{uid} {uid} 1")
+    write_file("/proc/self/gid_map", f"{gid} {gid} 1")
 
 
 def bind(source: str, path: str, *, writable: bool) -> None:
@@ -280,6 +288,37 @@ def drop_capabilities() -> None:
     header = struct.pack("=Ii", CAPABILITY_VERSION_3, 0)
     check(_libc.capset(header, bytes(24)), "capabilities")
     check(_libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "no_new_privs")
+
+
+def read_own_files() -> None:
+    """Enter a user namespace that has only this user, and keep CAP_DAC_READ_SEARCH in it, also across `exec`.
+
+    The capability applies only to the files of that user, who could also change their modes.
+    """
+    uid, gid = os.getuid(), os.getgid()
+    check(_libc.prctl(PR_SET_DUMPABLE, 1, 0, 0, 0), "dumpable")  # a change of user gives /proc/self to root
+    check(_libc.unshare(CLONE_NEWUSER), "cannot create a user namespace")
+    map_own_ids(uid, gid)
+    for capability in range(64):
+        if capability != CAP_DAC_READ_SEARCH:
+            _libc.prctl(PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for the numbers that the kernel lacks
+    kept = 1 << CAP_DAC_READ_SEARCH
+    header = struct.pack("=Ii", CAPABILITY_VERSION_3, 0)
+    check(_libc.capset(header, struct.pack("=6I", kept, kept, kept, 0, 0, 0)), "capabilities")
+    check(_libc.prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, CAP_DAC_READ_SEARCH, 0, 0), "ambient capabilities")
+
+
+def can_read_own_files() -> bool:
+    """Try `read_own_files` in a child, because a process cannot leave a user namespace whose setup has failed."""
+    if child := os.fork():
+        return os.waitpid(child, 0)[1] == 0
+    status = 1
+    try:
+        os.close(2)  # a refusal is not an error of the command
+        read_own_files()
+        status = 0
+    finally:
+        os._exit(status)
 
 
 def go_to(folder: str) -> None:

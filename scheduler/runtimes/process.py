@@ -272,6 +272,14 @@ class ProcessRun:
             return getattr(error, "why", "") or str(error)
         return ""
 
+    async def is_ending(self) -> bool:
+        """Return whether the run has been asked to stop, or has ended."""
+        try:
+            status = await _ask(self._folder, self._facts.run_id, {"op": "status"})
+        except (OSError, UnavailableError, FailedError):
+            return await self._has_ended()
+        return bool(status["ending"] or status["exit"])
+
     async def _has_ended(self) -> bool:
         record = await trio.to_thread.run_sync(read_record, self._folder)
         return record is None or record.run_id != self._facts.run_id or record.exit is not None

@@ -113,6 +113,7 @@ class Launch:
     lock: Path | None = None  # a file that the run keeps locked; it does not start if another run has the lock
     file_bytes_max: int = 0  # the size of one file, if it may exceed `limits.disk_bytes`
     needs_sysv_shm: bool = False  # allow System V shared memory even if it shares the machine's IPC namespace
+    reads_own_files: bool = False  # whatever their mode, where it can have a user namespace
     has_own_ports: bool = False  # it may bind fixed ports; see `shim_binds.py`
     folders: tuple[FoundFolder, ...] = ()  # the machine's shared folders that it mounts
     container: ContainerRun | ExecRun | ToolRun | None = None  # runs it in container namespaces, not in the sandbox

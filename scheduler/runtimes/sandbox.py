@@ -282,6 +282,8 @@ class Sandbox:
             "seccomp": "base",
             "env_fd": ENV_FD,
         }
+        if launch.reads_own_files:
+            options["reads_own_files"] = True
         if launch.stdio is not None:
             options["attached"] = "terminal" if launch.stdio.terminal else "pipes"
         if self.brokered:

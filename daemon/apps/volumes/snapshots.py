@@ -21,7 +21,7 @@ from consensus.ledger.features.volume_records import (
 from daemon.apps.volumes.context import VolumeContext
 from daemon.base.clock import wall_ms
 from mesh.backoff import delay_s
-from mesh.errors import ConflictError, FreecloudError
+from mesh.errors import ConflictError, FailedError, FreecloudError
 from scheduler.volumes.attachments import missing_folder
 from scheduler.volumes.contents import Place
 from scheduler.volumes.repository import Repository
@@ -31,9 +31,16 @@ from scheduler.volumes.tools.tools import Saved, Source
 FIRST_AFTER_S = 10.0
 """New content is saved after this time, when the app has created its files."""
 
+ATTEMPTS = 3
+"""Of a snapshot whose pause is cut short by a stop of the app."""
+
 RETRY_S = 30.0
 PRUNE_EVERY = 16
 """Snapshots."""
+
+
+class _StoppedInPauseError(ConflictError):
+    """A process of the app was stopped during the pause, so the copy may be inconsistent."""
 
 
 class Snapshots:
@@ -76,7 +83,7 @@ class Snapshots:
         """
         async with self.lock:
             try:
-                number = await self._take(reason, step)
+                number = await self._take_despite_stops(reason, step)
             except (FreecloudError, OSError) as error:
                 self._tried_at, self._failures = trio.current_time(), self._failures + 1
                 if not isinstance(error, ConflictError):
@@ -91,6 +98,29 @@ class Snapshots:
     def forget_failures(self) -> None:
         self._failures, self.problem = 0, ""
 
+    async def _take_despite_stops(self, reason: Reason, step: tuple[str, Phase]) -> int:
+        for _ in range(ATTEMPTS - 1):
+            try:
+                return await self._take(reason, step)
+            except _StoppedInPauseError:
+                continue
+        return await self._take(reason, step)
+
+    @asynccontextmanager
+    async def _paused(self) -> AsyncIterator[None]:
+        """Pause the app. A stop, a restart or a deploy does not wait for the pause, and ends it."""
+        attachments = self._context.attachments
+        async with attachments.locks[self._app]:
+            processes = [process for _, process in await attachments.live(self._app)]
+        try:
+            async with attachments.paused(self._app):
+                yield
+        except FailedError as error:
+            for process in processes:
+                if await process.is_ending():
+                    raise _StoppedInPauseError(f"{self._app} stopped during its snapshot", hint="try again") from error
+            raise
+
     async def _take(self, reason: Reason, step: tuple[str, Phase]) -> int:
         context, app = self._context, self._app
         record, specs = await self._own_record(), context.specs(app)
@@ -103,7 +133,7 @@ class Snapshots:
         @asynccontextmanager
         async def paused() -> AsyncIterator[None]:
             nonlocal read_at
-            async with context.attachments.paused(app):
+            async with self._paused():
                 read_at = trio.current_time()
                 yield
 

@@ -244,6 +244,7 @@ class Workers:
             local_ports=(task.repository.port,) if task.repository else (),
             memory_advice="the volume needs a node with more memory",
             stdio=streams.stdio,
+            reads_own_files=True,
             container=None if job.host is None else ToolRun(job.host, image_id=task.image_id),
         )
 

@@ -204,12 +204,43 @@ async def test_a_restore_replaces_files_of_every_type(open_home):
     assert contents(outside) == {}
 
 
+@pytest.mark.parametrize(
+    ("level", "live"),
+    [
+        pytest.param(SandboxLevel.BUBBLEWRAP, (), marks=pytest.mark.integration),
+        pytest.param(SandboxLevel.BUBBLEWRAP, ("data",), marks=pytest.mark.nightly),
+        pytest.param(SandboxLevel.UID, (), marks=pytest.mark.nightly),
+    ],
+)
+async def test_files_and_folders_of_mode_000_are_saved_and_come_back_with_their_mode(open_home, level, live):
+    rig = await make_rig(open_home, level)
+    fill(data := rig.volume("data"))
+    closed = ("sub/deep/file", "sub/deep", "sub")
+    for name in closed:
+        (data / name).chmod(0)
+    for content in (b"two", b"six"):
+        overwrite(data / "sub/deep/file", content)
+        snapshot = (await rig.save(*(() if live else ["data"]), live=live))["data"].snapshot
+        assert contents(await rig.restore(snapshot)) == contents(data)
+    async with rig.tools.pack(rig.job, data) as chunks:
+        packed = b"".join([chunk async for chunk in chunks])
+    for name, exported in (("packed", packed), ("dumped", await rig.dump(snapshot))):
+        await rig.tools.unpack(rig.job, stream(exported), imported := open_home / name, 1 << 30)
+        assert [(imported / each).stat().st_mode & 0o777 for each in closed] == [0, 0, 0]
+        assert (imported / "sub/deep/file").read_bytes() == b"six"
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("live", [(), ("data",)], ids=["mirror", "live"])
-async def test_an_unreadable_file_fails_the_snapshot_with_its_name(open_home, live):
+async def test_another_users_closed_file_fails_the_snapshot_with_its_name(open_home, live):
     rig = await make_rig(open_home)
+    if rig.owner is None:
+        pytest.skip("only root can give a file to another user")
     fill(data := rig.volume("data"))
-    (data / "sub/deep/file").chmod(0)
+    rig.give(data)
+    rig.give = lambda folder: None
+    os.chown(data / "sub/deep/file", 0, 0)
+    (data / "sub/deep/file").chmod(0o600)
     with pytest.raises(FailedError, match=r"snapshot of volume data: .*deep/file.*[Pp]ermission denied"):
         await rig.save(*(() if live else ["data"]), live=live)
 

@@ -21,14 +21,14 @@ from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
 from daemon.web.auth import app_of
-from mesh.errors import DamagedError, MissingError
+from mesh.errors import DamagedError, MissingError, RefusedError
 from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.manifest.servers import SERVERS
 from scheduler.shared_databases import check_removable, databases_in_use
 
 
 async def remove_app(services: AppComponents, name: str) -> AppRemoved:
-    """Remove an app with its processes, its secrets, its access keys and its database password."""
+    """Remove an app with its processes, and revoke its credentials. Its secrets and settings stay with its data."""
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)
     removed = describe_removal(services, name)
@@ -37,6 +37,8 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
         await remove_app(services, process)
         deadline = change_deadline(services)
         await services.ledger.read_barrier(deadline=deadline)
+    await _keep_record(services, name)
+    deadline = change_deadline(services)
     await _forget_project(services, name, deadline)
     await services.scheduler.remove(name, deadline=deadline)
     try:
@@ -51,6 +53,25 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
             await remove_app_secrets(services.ledger, name, deadline=deadline)
     removed["done"] = True
     return removed
+
+
+async def _keep_record(services: AppComponents, name: str) -> None:
+    """Store the app's last release and its secrets, also if it has no data yet: its node may still find some."""
+    from daemon.deploys.removed.inventory import take_inventory
+    from daemon.deploys.removed.records import record_of_running, write_removed
+
+    if name not in services.ledger.state.apps:  # another client is removing it too
+        return
+    record = record_of_running(services, name)
+    try:
+        await write_removed(services, record)
+    except RefusedError as error:
+        if error.stable_code != "limit.secrets":
+            raise
+        if (await take_inventory(services, [record])).holdings(name):
+            what = f"cannot keep the secrets and settings of {name} with its data"
+            hint = "delete a secret, or the data of an app that `freecloud apps removed` lists, and try again"
+            raise RefusedError(what, why=error.what, hint=hint, code=error.stable_code) from error
 
 
 async def _end_automatic_deploys(services: AppComponents, name: str, deadline: float) -> None:

@@ -101,6 +101,11 @@ class AppSecrets:
         """Return the values that the app's stable release has."""
         return _values(self._active(app, self._records(app)))
 
+    def in_use(self, app: str) -> Variables:
+        """Return the secrets of the app's stable release, and the pending ones that have no value there."""
+        records = self._records(app)
+        return self.read(app) | _live(self._active(app, records))
+
     def pending(self, app: str) -> list[str]:
         """Return the names of the secrets whose newest value the app's stable release does not have."""
         records = self._records(app)
@@ -148,6 +153,10 @@ class AppSecrets:
             }
 
         await self._change(app, updated, deadline)
+
+    async def adopt(self, app: str, variables: Mapping[str, Variable], *, deadline: float) -> None:
+        """Give every release those of these secrets that the app does not have. Pending values stay pending."""
+        await self._change(app, lambda records: records | {MAIN: {**variables, **records[MAIN]}}, deadline)
 
     async def stage(self, app: str, values: Mapping[str, str], *, removed: Iterable[str] = (), deadline: float) -> None:
         """Set these secrets, and remove others, for the app's next release only."""

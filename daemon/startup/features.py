@@ -81,6 +81,8 @@ from daemon.dashboard import sign_in_api
 from daemon.deploys.job_records import PREFIX as DEPLOY_RECORD
 from daemon.deploys.processes.unfinished import finish_releases
 from daemon.deploys.projects.dump_cleanup import keep_dumps_pruned
+from daemon.deploys.removed import PREFIX as REMOVED_APP
+from daemon.deploys.removed.expiry import expire_records
 from daemon.deploys.url_restarts import follow_urls
 from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.quota.counter import TrafficCounter
@@ -152,6 +154,11 @@ FEATURES = (
             DEPLOY_RECORD: Treatment.LEFT_OUT,  # it names a node of this mesh
             UNFINISHED_RELEASE: Treatment.AFTER_APPS,
         },
+    ),
+    Feature(
+        "removed apps",
+        tasks={"removed apps": lambda s: partial(expire_records, s)},
+        secret_kinds={REMOVED_APP: Treatment.AFTER_APPS},
     ),
     Feature("published ports", app_tasks={"published ports": lambda s: s.ports.run}),
     Feature(

@@ -1,0 +1,45 @@
+"""Describes removed apps for the API."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from daemon.base.clock import when
+from daemon.deploys.removed.holdings import Holding, Inventory
+from daemon.documents.removed_apps import KeptApp, KeptData
+
+
+def kept_document(inventory: Inventory, name: str, group: Collection[str], *, has_answers: bool = False) -> KeptApp:
+    """Describe what stays of an app. The apps in `group` are purged together."""
+    document: KeptApp = {
+        "name": name,
+        "project": None,
+        "entry": None,
+        "removed_at": None,
+        "data": [_data_document(each, group) for each in inventory.holdings(name)],
+        "secrets": [],
+        "settings": [],
+        "answers": {},
+    }
+    if (record := inventory.records.get(name)) is None:
+        return document
+    manifest = record.manifest
+    document["project"] = manifest.project or None
+    document["removed_at"] = when(record.removed_ms)
+    document["secrets"] = sorted(record.secrets)
+    document["settings"] = record.settings
+    if manifest.installation is not None:
+        document["entry"] = manifest.installation.entry
+        if has_answers:
+            document["answers"] = record.answers
+    return document
+
+
+def _data_document(holding: Holding, group: Collection[str]) -> KeptData:
+    return {
+        "kind": holding.kind,
+        "name": holding.name,
+        "text": str(holding),
+        "used_by": sorted(holding.users.difference(group)),
+        "purged": holding.is_deletable(group),
+    }

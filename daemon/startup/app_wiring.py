@@ -105,6 +105,7 @@ from scheduler.ingress.tunnel_forwarding import register_detour, way_round
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
+from scheduler.planning.handover import live_reports
 from scheduler.runtimes.memory_guard import guard_memory
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
@@ -387,6 +388,7 @@ class AppServices:
             volumes=lambda: self._volumes,
             images=lambda: self._images,
             url_of=lambda app: preferred_url(self._api.services, app),
+            reported=lambda: live_reports(mesh.gossip.view().values()),
         )
 
     def _make_ingress(self) -> None:

@@ -5,7 +5,7 @@ A trusted node reads them from its copy of the cluster state. An untrusted node 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol
@@ -14,6 +14,7 @@ import trio
 
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.records import Assignment
+from gossip.record import ReplicaReport
 from mesh.errors import MissingError
 from mesh.names import NodeId
 from scheduler.agent.local_plan import assigned_to
@@ -23,6 +24,7 @@ from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.domain_names import sample_hosts
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.eviction import has_only_failed
+from scheduler.planning.handover import must_wait
 from scheduler.planning.model import shares_lease
 from scheduler.planning.rollout import is_on_trial
 from scheduler.runtimes.messages import ReplicaPlan
@@ -69,15 +71,26 @@ class AssignmentSource(Protocol):
     def retry_facts(self, plan: ReplicaPlan) -> RetryFacts:
         """Return the facts that decide how soon a failed replica starts again."""
 
+    def has_predecessor(self, plan: ReplicaPlan) -> bool:
+        """Return whether a replica that must end before this one starts may still run, on any node."""
+
 
 class LedgerAssignments:
     """Reads a trusted node's replica assignments from its copy of the cluster state.
 
     Args:
         url_of: Returns the value of an app's `url_variable`.
+        reported: Returns the replicas that the live nodes report.
     """
 
-    def __init__(self, me: NodeId, ledger: Ledger, url_of: Callable[[str], str] | None = None) -> None:
+    def __init__(
+        self,
+        me: NodeId,
+        ledger: Ledger,
+        url_of: Callable[[str], str] | None = None,
+        reported: Callable[[], Iterable[ReplicaReport]] = tuple,
+    ) -> None:
+        self._reported = reported
         self._me = me
         self._url_of = url_of
         self._ledger = ledger
@@ -114,6 +127,12 @@ class LedgerAssignments:
         state = self._ledger.state
         is_failed = plan.app in state.apps and has_only_failed(state.apps[plan.app])
         return RetryFacts(is_failed, hash(tuple(state.secrets.get(name) for name in plan.secrets)))
+
+    def has_predecessor(self, plan: ReplicaPlan) -> bool:
+        state = self._ledger.state
+        if (assignment := state.assignments.get(plan.replica_id)) is None:
+            return state.applied >= plan.assignment_index  # it was unassigned, and must not start before it is retired
+        return must_wait(state, assignment, self._reported())
 
 
 def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:

@@ -62,6 +62,9 @@ T = TypeVar("T")
 RECOVER_AFTER_S = 1.0
 """The pause after an unexpected exception, which keeps a failure of the recovery itself from becoming a busy loop."""
 
+PREDECESSOR_POLL_S = 0.25
+"""The time between two looks at a replica on another node that must end before this one starts."""
+
 LEAVE_S = 1.0
 """Between saying "stopping" and the drain: by then other nodes' ingress has heard it and sends nothing new. Gossip
 needs a few hundred milliseconds; whoever missed it is refused at the tunnel before a byte went, and tries another."""
@@ -373,9 +376,11 @@ class Replica:
         """Wait until the replica that this one replaces has ended. The report makes the leader unassign it."""
         try:
             while (ended := self._around.predecessor_end(self.plan)) is not None:
-                self._awaits_room = True
-                self._tell(ReplicaHealth.STARTING, WAITING_FOR_ROOM)
-                await ended.wait()
+                if not self._awaits_room:
+                    self._awaits_room = True
+                    self._tell(ReplicaHealth.STARTING, WAITING_FOR_ROOM)
+                with trio.move_on_after(PREDECESSOR_POLL_S):
+                    await ended.wait()
         finally:
             self._awaits_room = False
 

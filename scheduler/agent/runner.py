@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field
 from math import inf
@@ -99,6 +99,7 @@ class Runner:
         images: Returns the node's images. Without it, a container cannot start.
         saved_builds: Tried before packages or dependencies are installed and before a build runs.
         url_of: Returns the value of an app's `url_variable`.
+        reported: Returns the replicas that the live nodes report.
     """
 
     def __init__(
@@ -120,10 +121,11 @@ class Runner:
         images: Callable[[], Images] | None = None,
         saved_builds: SavedBuilds | None = None,
         url_of: Callable[[str], str] | None = None,
+        reported: Callable[[], Iterable[ReplicaReport]] = tuple,
     ) -> None:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
-            source = LedgerAssignments(config.node_id, ledger, url_of)
+            source = LedgerAssignments(config.node_id, ledger, url_of, reported)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._ledger, self._folders, self._on_change = ledger, folders, on_change
         self._entitlement = ExclusiveLease()
@@ -320,6 +322,8 @@ class Runner:
             is_rival = is_earlier and any_writable(plan.folders) and any_writable(other.plan.folders)
             if (is_rival or other.plan.replica_id == plan.replaces) and not other.ended.is_set():
                 return other.ended
+        if plan.replaces and self._source.has_predecessor(plan):
+            return trio.Event()  # nothing announces an end on another node, so the replica asks again
         return None
 
     def _ports_given(self) -> set[int]:

@@ -18,6 +18,7 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.planning.eviction import eviction_reason
+from scheduler.planning.handover import stops_first
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, scale_notice, stopped_notice
@@ -97,9 +98,8 @@ def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:
 
 def _step_of(entry: Entry, view: ClusterView) -> Step | None:
     match entry:
-        case Assign(release=release, node=node, replaces=replaces):
-            how = f", in place of {replaces}, which stops first because no node has room for both" if replaces else ""
-            return Step("+", f"a replica of release {release} on {view.name_of(node)}{how}")
+        case Assign(release=release, node=node):
+            return Step("+", f"a replica of release {release} on {view.name_of(node)}{_replacement(entry, view)}")
         case Unassign(replica_id=replica_id):
             known = view.assignments[replica_id]
             return Step("-", f"{replica_id} (release {known.release}) on {view.name_of(known.node)}")
@@ -107,6 +107,14 @@ def _step_of(entry: Entry, view: ClusterView) -> Step | None:
         command = decode_manifest(view.releases[placed.app, placed.release].manifest).release_command
         return Step("+", f"the release command on {view.name_of(placed.node)}: {command}")
     return None
+
+
+def _replacement(entry: Assign, view: ClusterView) -> str:
+    if not entry.replaces:
+        return ""
+    manifest = decode_manifest(view.releases[entry.app, entry.release].manifest)
+    why = "it is the only worker" if stops_first(view.apps[entry.app], manifest) else "no node has room for both"
+    return f", in place of {entry.replaces}, which stops first because {why}"
 
 
 def _after(view: ClusterView, entry: Entry) -> ClusterView:

@@ -8,7 +8,8 @@ A move must lower the sum of the squared replica counts of the zones, or keep it
 cannot fall for ever, so the moves end, and no move undoes another.
 
 A replica on a part-time node moves as soon as any other node can take it, whatever that does to the spread. No move
-leads back to a part-time node, so these moves end too.
+leads back to a part-time node, so these moves end too. A worker with one replica stops before its successor starts; see
+`scheduler.planning.handover`.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Spread
 from scheduler.planning.filters import PlacementRequest, refusal
+from scheduler.planning.handover import stops_first
 from scheduler.planning.model import ClusterView, Condition, Plan, condition_of, is_preparing
 from scheduler.planning.part_time import on_part_time, other_node, why_not_movable
 from scheduler.planning.placement import ClusterAllocation, Placed, by_zone, landscape_of, zone_of
@@ -180,7 +182,7 @@ class Rebalancer:
             landscape = landscape or landscape_of(view)
             if isinstance(answer := other_node(view, landscape, app, own, self._avoided(app, view.now)), Placed):
                 reason = departure_reason(leaving[0], view.name_of(leaving[0].node))
-                return _move(app, leaving[0], answer.node, reason)
+                return _move(view, app, leaving[0], answer.node, reason)
         return None
 
     def _start(self, view: ClusterView, placed: Mapping[str, list[Assignment]]) -> Assign | None:
@@ -199,7 +201,7 @@ class Rebalancer:
             app = view.apps[name]
             if found := best_move(view, landscape, app, placed[name], nodes - self._avoided(app, now)):
                 reason = move_reason(found.old, view.name_of(found.old.node), found.over)
-                return _move(app, found.old, found.node, reason)
+                return _move(view, app, found.old, found.node, reason)
         self._searched, self._search_at = (apps, nodes), now + SEARCH_EVERY_S
         return None
 
@@ -210,9 +212,12 @@ def is_movable(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
     return manifest is not None and manifest.spread is not Spread.NONE and _is_at_rest(view, app, placed)
 
 
-def _move(app: App, old: Assignment, node: NodeId, reason: str) -> Assign:
+def _move(view: ClusterView, app: App, old: Assignment, node: NodeId, reason: str) -> Assign:
     """Return the entry that starts the replacement of `old` on another node."""
-    return Assign(app.name, app.current, node, reason, app.next_replica, moved_from=old.replica_id)
+    manifest = view.manifest_of(app.name, app.current)
+    assert manifest is not None
+    replaces = old.replica_id if stops_first(app, manifest) else ""
+    return Assign(app.name, app.current, node, reason, app.next_replica, replaces, moved_from=old.replica_id)
 
 
 def _is_at_rest(view: ClusterView, app: App, placed: list[Assignment]) -> bool:

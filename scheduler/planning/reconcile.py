@@ -21,7 +21,7 @@ from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import Manifest, decode_manifest
-from scheduler.planning import in_place, sharing, volumes
+from scheduler.planning import handover, in_place, sharing, volumes
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.findings import amendment
@@ -159,6 +159,7 @@ class _AppPlan:
             app.name, app.current, release.bundle, manifest, frozenset(troubled), is_return=is_return
         )
         self._volumes = self._view.volumes.get(manifest.volume_app)
+        self._stops_first = handover.stops_first(app, manifest)
         self._abandoned: NodeId | None = None
         if self._volumes is None and not manifest.node:
             self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
@@ -190,6 +191,10 @@ class _AppPlan:
             return
         if self._volumes is not None:
             self._follow_volumes(self._volumes)
+            return
+        if self._stops_first and (due := handover.due_to_stop(self._view, self._replicas)):
+            for replica in due:
+                self._draft.unassign(replica.assignment, replica.leaving or "its successor is built, and waits for it")
             return
         if due := in_place.due_to_stop(self._view, self._replicas):
             for replica in due:
@@ -393,7 +398,8 @@ class _AppPlan:
                     self._app.name, f"cannot place {step.missing - self._placed} of the replicas: {answer}"
                 )
                 return
-            self._assign(answer)
+            replaces = handover.predecessor(self._view, self._app, self._replicas) if self._stops_first else ""
+            self._assign(answer, replaces)
 
     def _replace_in_place(self) -> bool:
         """Give the next replica the room of an outdated one. Return whether that is possible."""

@@ -9,10 +9,10 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from gossip.record import ReplicaHealth, ReplicaReport
+from gossip.record import ReplicaHealth, ReplicaReport, ReplicaStage
 from scheduler.agent.backoff import Backoff
 from scheduler.agent.health_gate import HealthGate
-from scheduler.agent.replica import LEAVE_S
+from scheduler.agent.replica import LEAVE_S, PREDECESSOR_POLL_S
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.host import Host
@@ -31,6 +31,9 @@ class Around(Protocol):
 
     def confirm(self, plan: ReplicaPlan, done: Callable[[float | None], None]) -> None:
         """Ask the leader whether this is still so; `done` gets the boot-time of the question, or None."""
+
+    def has_predecessor(self, plan: ReplicaPlan) -> bool:
+        """Return whether a replica that must end first may still run."""
 
     def start(self, plan: ReplicaPlan, entitled: float) -> Run:
         """Start a run."""
@@ -51,6 +54,7 @@ class Replica:
     ) -> None:
         self.plan = plan
         self.retiring = False
+        self._awaits_room = False
         self.run: Run | None = None
         self._world, self._host, self._around, self._rng = world, host, around, rng
         self._life = host.lives
@@ -75,6 +79,8 @@ class Replica:
             port,
             self._backoff.restarts,
             self._detail,
+            awaits_room=self._awaits_room,
+            stage=ReplicaStage.PREPARING if self._awaits_room else ReplicaStage.NONE,
         )
 
     def renew(self) -> None:
@@ -103,7 +109,10 @@ class Replica:
     def _start(self) -> None:
         if self.retiring:
             return
-        if self.plan.exclusive:
+        self._awaits_room = self._around.has_predecessor(self.plan)
+        if self._awaits_room:
+            self._later(PREDECESSOR_POLL_S, self._start)
+        elif self.plan.exclusive:
             self._around.confirm(self.plan, self._confirmed)
         else:
             self._attend(self._around.start(self.plan, self._host.clock.boottime()))

@@ -24,6 +24,7 @@ from scheduler.leader import AGAIN_S, CHECK_S_MAX, PROPOSE_S
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
+from scheduler.planning.handover import live_reports, must_wait
 from scheduler.planning.planner import TermPlanner
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.checkers.instances import Instances
@@ -173,6 +174,13 @@ class Scheduling:
 
     def _asked(self, asked_at: float | None) -> None:
         self._asking = False
+
+    def has_predecessor(self, plan: ReplicaPlan) -> bool:
+        if not plan.replaces:
+            return False
+        assignment = self._state.assignments.get(plan.replica_id)
+        reports = [*self.reports(), *live_reports(self._gossip.swim.view().values())]
+        return assignment is None or must_wait(self._state, assignment, reports)
 
     def start(self, plan: ReplicaPlan, entitled: float) -> Run:
         self._world.note(self._host.name, "run", plan.replica_id, index=plan.assignment_index)

@@ -59,6 +59,7 @@ MACHINES = (
     "scheduler/autoscaling/*.py",
     "scheduler/agent/lease.py",
     "scheduler/planning/filters.py",
+    "scheduler/planning/handover.py",
     "scheduler/planning/sharing.py",
     "scheduler/planning/dry_run.py",
     "scheduler/agent/health_gate.py",

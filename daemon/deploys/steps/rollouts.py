@@ -33,7 +33,7 @@ from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.manifest.settings import changes_between, settings_of
-from scheduler.planning import in_place
+from scheduler.planning import handover, in_place
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import cannot_start
 from scheduler.planning.scaling import stopped_notice
@@ -195,6 +195,8 @@ class _Rollout:
         return [advice] if advice else []
 
     def _in_place_warnings(self, app: App) -> list[str]:
+        if handover.stops_first(app, self._manifest):
+            return []
         replaced = [each.replaces for each in self._tried.values() if each.replaces]
         return [in_place.notice(app, replaced)] if replaced else []
 

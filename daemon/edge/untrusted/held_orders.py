@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
+from math import inf
 
 import trio
 from blake3 import blake3
@@ -15,10 +16,14 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller
 from scheduler.agent.restart_delay import RetryFacts
+from scheduler.manifest.manifest import AppKind
 from scheduler.runtimes.messages import ReplicaPlan
 
 FIRST_ORDERS_S = 10.0
 """After a daemon restart, a replica that needs its secrets waits this long for orders before that start fails."""
+
+STOP_MARGIN_S = 3.0
+"""The time, beyond its grace period, in which a replica on another node learns of its end and stops."""
 
 
 class HeldOrders:
@@ -45,6 +50,7 @@ class HeldOrders:
         self._running_apps = running_apps
         self._on_change = on_change
         self._applied = 0
+        self._start_times: dict[str, float] = {}  # by replica, when its predecessor on another node will have ended
         self._arrived = trio.Event()
         self._taking = trio.Lock()
         self._wake, self._woken = trio.open_memory_channel[None](1)
@@ -80,11 +86,21 @@ class HeldOrders:
         self._applied = max(self._applied, index)  # a recovery can set the index back
         first = min(orders.replicas, key=lambda plan: plan.assignment_index, default=None)
         self.declined = tuple(plan for plan in orders.replicas if self.one_app and first and plan.app != first.app)
-        self.plans = {plan.replica_id: plan for plan in orders.replicas if plan not in self.declined}
+        plans = {plan.replica_id: plan for plan in orders.replicas if plan not in self.declined}
+        self._note_handovers(plans)
+        self.plans = plans
         self._arrived.set()
         with suppress(trio.WouldBlock):  # the runner is about to look anyway
             self._wake.send_nowait(None)
         self._on_change()
+
+    def _note_handovers(self, plans: Mapping[str, ReplicaPlan]) -> None:
+        """Allow for the stop of each predecessor that was just unassigned elsewhere. This node cannot see its end."""
+        self._start_times = {each: at for each, at in self._start_times.items() if each in plans}
+        for replica_id, plan in plans.items():
+            before = self.plans.get(replica_id)
+            if before is not None and before.replaces and not plan.replaces and before.replaces not in self.plans:
+                self._start_times[replica_id] = trio.current_time() + plan.stop.grace_s + STOP_MARGIN_S
 
     def forget_secrets(self) -> None:
         """Drop the orders of a node that has been removed from the mesh."""
@@ -125,6 +141,14 @@ class HeldOrders:
         orders = self.orders or Orders()
         secrets = tuple(value for name, value in orders.secrets if name in plan.secrets)
         return RetryFacts(plan.app in orders.failed, hash(secrets))
+
+    def has_predecessor(self, plan: ReplicaPlan) -> bool:
+        if not plan.worker and plan.listening.found_kind != AppKind.WORKER.value:
+            return False  # other apps are replaced in place, and the runner sees that replica
+        ordered = self.plans.get(plan.replica_id)
+        if ordered is None or ordered.replaces:
+            return True
+        return trio.current_time() < self._start_times.get(plan.replica_id, -inf)
 
     def apps(self) -> Collection[str]:
         return self._running_apps() | {plan.app for plan in self.plans.values()}

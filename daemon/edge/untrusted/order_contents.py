@@ -30,6 +30,7 @@ from scheduler.manifest.manifest import (
     decode_manifest,
 )
 from scheduler.planning.eviction import has_only_failed
+from scheduler.planning.handover import must_wait
 from scheduler.planning.trust import may_run
 from scheduler.shared_databases import bound_database
 
@@ -57,6 +58,8 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     guarded = guards_in_force(state)  # their visitors must pass a trusted node
     for assignment, manifest in permitted_replicas(state, node_id):
         plan = plan_in(state, assignment)
+        if not must_wait(state, assignment, ()):  # the node has no other way to learn that it may start
+            plan = replace(plan, replaces="")
         if not (manifest.hosted and node_id in state.hosted):
             plan = replace(plan, secrets=())
         elif database := bound_database(state, plan.secrets):  # the node knows it as an engine

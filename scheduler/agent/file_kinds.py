@@ -1,0 +1,93 @@
+"""Tells by their names which of the files that an app writes are data. No I/O."""
+
+from __future__ import annotations
+
+import re
+
+SQLITE_HEADER = b"SQLite format 3\0"
+JOURNALS = ("-journal", "-wal", "-shm")
+"""SQLite appends these to a database's name."""
+
+_CACHE_FOLDER = re.compile(
+    r"""
+    (.*[._-])?caches?(__|[._-].*)? | __pycache__ | .*\.(egg|dist)-info | node_modules | \.?venv | staticfiles
+    | \.(next|nuxt|output|svelte-kit|astro|turbo|vite|angular|swc|vinxi|nitro|wrangler|tsbuildinfo)
+    | \.(npm|yarn|pnpm-store|bun|deno|node-gyp|cargo|rustup|gem|bundle|m2|gradle|conda|mamba|pki|nv)
+    | \.(gunicorn|pm2|ipython|matplotlib|fontconfig|keras) | flask_sessions? | nltk_data
+    """,
+    re.VERBOSE | re.IGNORECASE,
+)
+_TOOL_FOLDER = re.compile(
+    r"\.config/(configstore|.*-nodejs|matplotlib|go|pip|pnpm|yarn|gatsby|astro|htop|procps|Ultralytics)"
+    r"|\.local/(lib|bin|state|share/(pnpm|uv|virtualenv|nano))|go/pkg"
+)
+"""Package managers and other tools write these in the home directory, which is the app's folder."""
+
+_SCRATCH_FOLDER = re.compile(r"[._]?(logs?|tmp|temp|run|pids|sessions)", re.IGNORECASE)
+_SCRATCH_FILE = re.compile(
+    r"""
+    .*\.(log|pid|sock|lock|lck|tmp|temp|pyc|pyo|swp|cache|tsbuildinfo)([.-][\d._-]+(\.gz)?)? | .*[._-]cache\.\w+
+    | cache\.\w+(-\w+)? | (access|error|debug)[._-]log | logs?\.txt | nohup\.out | core(\.\d+)? | celerybeat-schedule.*
+    | \..*(_history|hst|-hsts) | \.viminfo | \.coverage | \.yarnrc | \.yarn-.* | machine_id_v\d | next-env\.d\.ts
+    | package(-lock)?\.json | [jt]sconfig\.json | pnpm-lock\.yaml | \.v8flags.* | \.babel\..* | \.nfs\w+
+    """,
+    re.VERBOSE | re.IGNORECASE,
+)
+_DATABASE = re.compile(r".*\.(db3?|s3db|sqlite3?|duckdb|mdb|rdb|aof|nedb)", re.IGNORECASE)
+_RECORDS = re.compile(
+    r".*\.(jsonl?|ndjson|[ct]sv|txt|md|xml|xlsx|pkl|pickle|dat|png|jpe?g|gif|webp|pdf)|[^.]+", re.IGNORECASE
+)
+_COMPILED = re.compile(r".*\.([cm]?js|css|map|mo|py|so|node|wasm)(\.gz|\.br)?")
+_ASSET_FOLDER = re.compile(r".*static.*|_?site|assets|build|dist|gen|generated|out|public|www", re.IGNORECASE)
+_UPLOAD_FOLDER = re.compile(r".*(upload|attachment|avatar).*|media|data|files|user[_-]?\w*", re.IGNORECASE)
+_PLACEHOLDER = re.compile(r"\.git\w+|\.keep\w*|\.placeholder|\.empty|README[\w.]*", re.IGNORECASE)
+
+
+def _name(path: str) -> str:
+    return path.rpartition("/")[2]
+
+
+def is_cache_folder(path: str) -> bool:
+    """Return whether a directory holds only what a program can fetch or compute again."""
+    return bool(_CACHE_FOLDER.fullmatch(_name(path)) or _TOOL_FOLDER.fullmatch(path))
+
+
+def is_disposable(path: str) -> bool:
+    """Return whether a file is a cache, a log or a temporary file."""
+    *folders, name = path.split("/")
+    if _SCRATCH_FILE.fullmatch(name) or any(map(_CACHE_FOLDER.fullmatch, folders)):
+        return True
+    return any(map(_SCRATCH_FOLDER.fullmatch, folders)) and not is_database(database_of(name))
+
+
+def is_database(path: str) -> bool:
+    return bool(_DATABASE.fullmatch(path))
+
+
+def database_of(path: str) -> str:
+    """Return the database to which a journal belongs, or else the path itself."""
+    return next((path.removesuffix(suffix) for suffix in JOURNALS if path.endswith(suffix)), path)
+
+
+def holds_records(path: str) -> bool:
+    """Return whether the app's version of a file matters more than the one that a release ships."""
+    return is_database(path) or bool(_RECORDS.fullmatch(_name(path)))
+
+
+def is_compiled(path: str) -> bool:
+    """Return whether a file is of a kind that a compiler or a bundler writes."""
+    return bool(_COMPILED.fullmatch(path))
+
+
+def is_among_assets(path: str) -> bool:
+    """Return whether a file lies where a site has its scripts and styles, and not among its uploads."""
+    return any(map(_ASSET_FOLDER.fullmatch, path.split("/")[:-1])) and not is_among_uploads(path)
+
+
+def is_among_uploads(path: str) -> bool:
+    return any(map(_UPLOAD_FOLDER.fullmatch, path.split("/")[:-1]))
+
+
+def is_placeholder(path: str) -> bool:
+    """Return whether a file only makes Git keep its folder."""
+    return bool(_PLACEHOLDER.fullmatch(_name(path)))

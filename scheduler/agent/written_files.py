@@ -1,0 +1,171 @@
+"""Finds what a process app has written in its replica's folder, and which of that is data.
+
+The folder's *inventory* has the size and the modification time of each file that the release shipped or built.
+The functions that are not `async` block.
+"""
+
+from __future__ import annotations
+
+import filecmp
+import json
+import os
+import secrets
+import stat
+from collections.abc import Collection, Mapping
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.dataclass import dataclass
+from scheduler.agent import app_tree, file_kinds
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.context import fetch_source
+from scheduler.agent.replica_files import ReplicaFolder, read_built
+from scheduler.builds.store import AppBuilds
+from scheduler.manifest.manifest import STATIC
+
+if TYPE_CHECKING:
+    from scheduler.agent.context import ReplicaContext
+    from scheduler.runtimes.messages import ReplicaPlan
+
+INVENTORY = "shipped.json"
+
+GENERATING_S = 10.0
+"""A file that is newer than the scripts and styles beside it by more than this was not generated with them."""
+
+Inventory = Mapping[str, tuple[int, int]]
+Files = dict[str, os.stat_result]
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenFiles:
+    """The files that an app has created or changed outside its volumes, apart from caches, logs and temporary files."""
+
+    changes: tuple[str, ...] = ()  # relative to the app's folder, sorted
+    data: tuple[str, ...] = ()  # those that no start of a release would write again
+
+
+async def written_files(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> WrittenFiles:
+    """Look at the folder of a replica, which may be running. A container's folder gives nothing."""
+    if plan.container is not None or plan.runtime == STATIC or not folder.work.exists():
+        return WrittenFiles()
+    inventory = await load_inventory(plan, around, folder)
+    return await trio.to_thread.run_sync(find_written, folder.work, inventory, kept_paths(plan))
+
+
+def kept_paths(plan: ReplicaPlan) -> set[str]:
+    """Return the paths of a process app's volumes and shared folders."""
+    journals = [each.path + suffix for each in plan.volumes if each.is_file for suffix in file_kinds.JOURNALS]
+    return {*(each.path for each in plan.volumes), *(each.path for each in plan.folders), *journals}
+
+
+async def load_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> Inventory:
+    """Read a folder's inventory. If an earlier version prepared the folder, compare it with the release first."""
+    if not (folder.path / INVENTORY).exists():
+        built = await trio.to_thread.run_sync(read_built, folder.path)
+        unpacked = original = folder.path / f"original.{secrets.token_hex(4)}"
+        if built is not None and built.key:
+            original = AppBuilds(around.folders, built.app).source(built.key)
+        try:
+            if not original.exists():
+                await fetch_source(plan, around, original := unpacked)
+            await trio.to_thread.run_sync(write_inventory, folder.path, folder.work, original)
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(remove_tree, unpacked)
+    return await trio.to_thread.run_sync(read_inventory, folder.path)
+
+
+def write_inventory(replica: Path, work: Path, original: Path | None = None) -> None:
+    """Record the release's files in `work`.
+
+    Args:
+        original: The release's own copy of them, if the app has run in `work` already.
+    """
+    present = _files(work, ".", ())
+    shipped = present if original is None else _files(original, ".", ())
+    inventory = dict.fromkeys(shipped, (-1, -1))
+    for path in shipped.keys() & present.keys():
+        if original is None or _is_same(original / path, shipped[path], work / path, present[path]):
+            inventory[path] = _stamp(present[path])
+    fresh = replica / f"{INVENTORY}.{secrets.token_hex(4)}"
+    with fresh.open("w") as file:
+        json.dump(inventory, file)
+        if original is not None:  # otherwise the caller flushes the whole copy
+            file.flush()
+            os.fsync(file.fileno())
+    fresh.rename(replica / INVENTORY)
+
+
+def read_inventory(replica: Path) -> Inventory:
+    return {path: (size, time) for path, (size, time) in json.loads((replica / INVENTORY).read_bytes()).items()}
+
+
+def shipped_folders(inventory: Inventory) -> set[str]:
+    """Return the folders at any depth below which the release has files, other than placeholders for Git."""
+    parents = {path.rpartition("/")[0] for path in inventory if not file_kinds.is_placeholder(path)}
+    return {str(folder) for parent in parents for folder in (PurePosixPath(parent), *PurePosixPath(parent).parents)}
+
+
+def written_below(work: Path, inventory: Inventory, top: str, excluded: Collection[str]) -> Files:
+    """Return the files and links below `top` that differ from the release's. Caches are left out."""
+    files = _files(work, top, excluded)
+    return {path: status for path, status in files.items() if inventory.get(path) != _stamp(status)}
+
+
+def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) -> WrittenFiles:
+    """Look at a replica's folder, apart from the excluded paths, which are its volumes and shared folders."""
+    if "." in excluded:
+        return WrittenFiles()
+    written = written_below(work, inventory, ".", excluded)
+    changes = {path: status for path, status in written.items() if not file_kinds.is_disposable(path)}
+    for path in _generated_assets(changes, inventory):
+        del changes[path]
+    data = [path for path, status in changes.items() if _is_data(work, inventory, path, status)]
+    return WrittenFiles(tuple(sorted(changes)), tuple(sorted(data)))
+
+
+def _generated_assets(written: Files, inventory: Inventory) -> list[str]:
+    """Return the files that a start command has compiled or collected, as Django's `collectstatic` does."""
+    assets = [path for path in written if path not in inventory and file_kinds.is_among_assets(path)]
+    ends: dict[str, float] = {}
+    for path in filter(file_kinds.is_compiled, assets):
+        top = path.partition("/")[0]
+        ends[top] = max(ends.get(top, 0.0), written[path].st_mtime + GENERATING_S)
+    return [path for path in assets if written[path].st_mtime <= ends.get(path.partition("/")[0], 0.0)]
+
+
+def is_sqlite(root: Path, path: str, status: os.stat_result) -> bool:
+    """Return whether a file is a SQLite database. A new one is empty until its first commit."""
+    if not stat.S_ISREG(status.st_mode) or status.st_size % 512:
+        return False
+    if status.st_size == 0:
+        return file_kinds.is_database(path)
+    return app_tree.read_head(root, path, len(file_kinds.SQLITE_HEADER)) == file_kinds.SQLITE_HEADER
+
+
+def _is_data(work: Path, inventory: Inventory, path: str, status: os.stat_result) -> bool:
+    if not stat.S_ISREG(status.st_mode) or file_kinds.is_placeholder(path):
+        return False
+    if file_kinds.is_compiled(path) and not file_kinds.is_among_uploads(path):
+        return False
+    return path not in inventory or file_kinds.holds_records(path) or is_sqlite(work, path, status)
+
+
+def _files(root: Path, top: str, excluded: Collection[str]) -> Files:
+    def skips(folder: str) -> bool:
+        return folder in excluded or file_kinds.is_cache_folder(folder)
+
+    entries = app_tree.walk(root, top, skips).items()
+    return {path: status for path, status in entries if not stat.S_ISDIR(status.st_mode) and path not in excluded}
+
+
+def _stamp(status: os.stat_result) -> tuple[int, int]:
+    return status.st_size, status.st_mtime_ns
+
+
+def _is_same(original: Path, before: os.stat_result, copy: Path, now: os.stat_result) -> bool:
+    if stat.S_ISLNK(before.st_mode) or stat.S_ISLNK(now.st_mode):
+        return stat.S_IFMT(before.st_mode) == stat.S_IFMT(now.st_mode)
+    return filecmp.cmp(original, copy)

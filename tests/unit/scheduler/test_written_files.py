@@ -1,0 +1,92 @@
+"""Which of the files that an app writes in its replica's folder count as data."""
+
+import os
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from scheduler.agent.written_files import find_written, read_inventory, write_inventory
+
+RELEASE = ["app.py", "static/site.css", "static/img/logo.png", "db.json", "uploads/.gitkeep", "package-lock.json"]
+
+
+def write(root, *paths, text="x"):
+    for path in paths:
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(text)
+
+
+@pytest.fixture
+def work(tmp_path):
+    write(tmp_path / "work", *RELEASE, text="shipped")
+    write_inventory(tmp_path, tmp_path / "work")
+    return tmp_path / "work"
+
+
+def look(work, excluded=()):
+    return find_written(work, read_inventory(work.parent), excluded)
+
+
+@pytest.mark.parametrize(
+    "paths",
+    [
+        [],
+        ["blog/__pycache__/views.cpython-311.pyc", "debug.log", "logs/django.txt", "app.log.1", "gunicorn.pid"],
+        ["staticfiles/admin/img/yes.svg", ".gunicorn/ctl", "django_cache/a.djcache", "celerybeat-schedule.db"],
+        ["static/admin/css/base.css", "static/admin/img/LICENSE", "static/CACHE/css/output.css"],
+        [".next/cache/images/a.webp", ".next/server/app/index.html", ".config/nextjs-nodejs/config.json"],
+        [".npm/_logs/debug-0.log", "node_modules/.cache/x", ".npm/_update-notifier-last-checked", "package-lock.json"],
+        ["flask_session/2029240f", "static/.webassets-cache/a", "tmp/upload-1", ".cache/pip/a", "http_cache.sqlite"],
+        [".bash_history", ".python_history", "nohup.out", "dist/main.js", "dist/index.html"],
+    ],
+)
+def test_caches_logs_and_generated_assets_are_no_changes(work, paths):
+    write(work, *paths)
+    assert look(work).changes == ()
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["uploads/a.png", "uploads/a.js", "static/img/cat.png", "notes.txt", "db.json", "tmp/app.db", ".local/share/a/b"],
+)
+def test_uploads_and_records_are_data(work, path):
+    write(work, path)
+    assert look(work).data == (path,)
+
+
+def test_rewritten_code_is_a_change_but_no_data(work):
+    write(work, "app.py", "static/site.css", "lib/compiled.js")
+    assert (look(work).changes, look(work).data) == (("app.py", "lib/compiled.js", "static/site.css"), ())
+
+
+def test_a_later_upload_beside_generated_assets_is_data(work):
+    write(work, "static/admin/base.css", "static/photos/a.png")
+    os.utime(work / "static/admin/base.css", (0, 0))
+    assert look(work).data == ("static/photos/a.png",)
+
+
+def test_a_shipped_database_is_data_under_any_name_once_it_changes(tmp_path):
+    work = tmp_path / "work"
+    work.mkdir()
+    with closing(sqlite3.connect(work / "shop.store", isolation_level=None)) as db:
+        db.execute("CREATE TABLE a (b)")
+        write_inventory(tmp_path, work)
+        assert look(work).data == ()
+        db.execute("CREATE TABLE c (d)")
+    assert look(work).data == ("shop.store",)
+
+
+def test_volumes_and_links_to_other_folders_are_not_entered(work, tmp_path):
+    write(tmp_path, "elsewhere/secret")
+    (work / "outside").symlink_to(tmp_path / "elsewhere")
+    write(work, "uploads/a.png", "notes.txt")
+    assert look(work, {"uploads", "notes.txt"}).data == ()
+
+
+def test_a_folder_without_an_inventory_is_compared_with_its_release(work, tmp_path):
+    shutil.copytree(work, tmp_path / "original", copy_function=shutil.copy)
+    write(work, "db.json", "uploads/a.png", text="changed")
+    write_inventory(tmp_path, work, tmp_path / "original")
+    assert look(work).data == ("db.json", "uploads/a.png")

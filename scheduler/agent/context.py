@@ -33,6 +33,7 @@ from scheduler.runtimes.runtime import (
     EXCLUSIVE_LIMIT_S,
     FILE_BYTES_MAX,
     RENEWAL_LIMIT_S,
+    Bind,
     Launch,
     NodeAppLimits,
     Run,
@@ -285,13 +286,16 @@ async def make_launch(
         return await as_container(launch, plan, around, prepared, secret_values)
     owner = around.sandbox.owner_of(replica_files.user_of(plan))
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
-    private_tmp = around.sandbox.private_tmp()
+    private_tmp, fixed = around.sandbox.private_tmp(), around.sandbox.fixed_paths
+    if fixed is not None:
+        launch = replace(launch, work_at=fixed.work, binds=(Bind(folder.programs, fixed.programs, writable=False),))
     return replace(
         launch,
         command=prepared.command,
         environment=replica_files.environment_of(
             plan,
             folder,
+            fixed=fixed,
             port=port,
             built=prepared.built,
             venv=prepared.venv,

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
+from scheduler.runtimes.fixed_paths import SPARE, USUAL
 from scheduler.runtimes.logs import LogRecord
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.runtime import RunExit
@@ -28,11 +29,14 @@ NOT_EXECUTABLE, NOT_FOUND = 126, 127
 WARM_UP_S = 60.0
 """A front page may fail for this long while its app seems idle. Only a container's default deadline is longer."""
 
+LAST_ERROR_LINES = 20
+"""An error further from the end of the output is taken to be one that the app survived."""
+
 NAME_CHARACTERS_MAX = 30
 CAUSE_CHARACTERS_MAX = 106
 
 _NAME = r"([\w@./+-]+)"
-_PATH = rf"/[^']*/work/{_NAME}"
+_PATH = rf"(?:{USUAL}|{SPARE}|/[^']*/work)/{_NAME}"
 _NO_COMMAND = re.compile(rf"(?:^|: ){_NAME}: (?:command )?not found$|env: \W?{_NAME}\W?: No such file")
 _NO_PERMISSION = re.compile(rf": {_NAME}: Permission denied$")
 _NO_SCRIPT = re.compile(rf"python[\d.]*: can't open file '{_PATH}'|^Error: Cannot find module '{_PATH}'")
@@ -41,6 +45,7 @@ _NO_NODE_MODULE = re.compile(rf"^Error(?: \[\w+\])?: Cannot find (?:module|packa
 _PORT_TAKEN = re.compile(r"Address already in use|EADDRINUSE|Connection in use")
 _NOT_IN_IMAGE = re.compile(r'runc run failed: .*exec: \\?"([^"\\]+)\\?": (?:executable file not found|stat )')
 _DISK_FULL = re.compile(r"No space left on device|ENOSPC")
+_CROSS_DEVICE = re.compile(r"[Ii]nvalid cross-device link|\bEXDEV\b")
 _BIND_REFUSED = re.compile(rf"^{WRONG_PORT}(\d+)")
 _UNSUPPORTED_SQL = re.compile(
     r'`database: \{engine: postgres\}`|\b0A000\b|extension "[\w-]+" is not available'
@@ -105,9 +110,12 @@ def explain_exit(
         return Cause(str(ended), crash=True, explained=True)
     if ended.reason != "exited":  # its shim stopped it, or was lost
         return Cause(str(ended))
+    lines = [record.text for record in log if record.stream != "freecloud"]
+    if ended.code and _find(_CROSS_DEVICE, lines[-LAST_ERROR_LINES:]) is not None:
+        text = f"{ended}: cannot rename a file across mounts; copy it, or set TMPDIR to a folder in the volume"
+        return Cause(text, crash=True, explained=True)
     if was_healthy:
         return Cause(str(ended), crash=True)
-    lines = [record.text for record in log if record.stream != "freecloud"]
     if _find(_DISK_FULL, lines) is not None:
         return Cause(f"{ended}: no space left on device", explained=True)
     if plan.container is not None:

@@ -87,11 +87,11 @@ class FrontEnd:
         prepare = partial(prepare_static_server, root=plan.root, spa=plan.spa)
         command, readable = prepare(folder.path, folder.work, around.sandbox.interpreter.path)
         addresses = {"PORT": str(self.port_given), "FREECLOUD_SERVER_PORT": str(self._server_port)}
-        return replace(
+        launch = replace(
             bare_launch(plan, around, folder, secrets.token_hex(8), boottime()),
             group=f"{plan.replica_id}-front",
             command=command,
-            environment=default_environment(folder.work, folder.tmp) | addresses,
+            environment=default_environment(around.sandbox.work_at or folder.work, folder.tmp) | addresses,
             run_folder=self._run_folder,
             log=self._run_folder / "output.log",
             readable=readable,
@@ -104,4 +104,10 @@ class FrontEnd:
             uses=(),
             database=0,
             local_ports=(self._server_port,),
+            work_at=around.sandbox.work_at,
         )
+        if not plan.volumes:
+            return launch
+        from scheduler.volumes.mount_points import with_served_folders
+
+        return with_served_folders(launch, plan)

@@ -5,6 +5,7 @@ apps/<replica>/           mode 0700, or 0711 if the app has its own uid
     run/                  mode 0700: the shim's record and control socket
     work/                 the unpacked source, writable by the app
     build.json            the build that work/ was copied from, which keeps that build from being pruned
+    mounts.json           the volumes that are mounted in work/
     tmp/                  the app's temporary files, if the sandbox has no private /tmp
     bin/                  `python` and `python3` for the sandbox's interpreter; Node.js, if not in /usr
 logs/<app>/<replica>.log  kept after the replica is removed
@@ -27,6 +28,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, find_node, has_system_program
 from scheduler.builds.toolchain import Toolchain
 from scheduler.manifest.manifest import DATABASE_CA
+from scheduler.runtimes.fixed_paths import FixedPaths
 from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 
@@ -35,6 +37,7 @@ SECRET_NAME_BYTES_MAX = 200
 RUNS = ".runs"
 """The folder in apps/ for those of one-off runs. The dot keeps it from being taken for a replica's."""
 BUILD_RECORD = "build.json"
+MOUNTS_RECORD = "mounts.json"
 SOURCE = "{source}"
 
 POETRY = """#!/bin/sh
@@ -204,6 +207,15 @@ def write_built(folder: Path, built: Built) -> None:
     fresh.rename(folder / BUILD_RECORD)
 
 
+def read_mounts(work: Path) -> dict[str, Path]:
+    """Return the folder of each volume by its path in `work`, or nothing if the processes there use only links."""
+    try:
+        record = json.loads(work.with_name(MOUNTS_RECORD).read_bytes())
+    except (FileNotFoundError, ValueError):  # a power cut may truncate it, and the next run writes it again
+        return {}
+    return {path: Path(content) for path, content in record.items()}
+
+
 def clear_unfinished(folder: ReplicaFolder) -> bool:
     """Ready the place for the source; False when the source is there already."""
     if folder.work.exists():
@@ -319,6 +331,7 @@ def environment_of(
     plan: ReplicaPlan,
     folder: ReplicaFolder,
     *,
+    fixed: FixedPaths | None,
     port: int,
     built: Built,
     venv: Path | None,
@@ -330,12 +343,13 @@ def environment_of(
     node: Mapping[str, str],
 ) -> dict[str, str]:
     """The app's environment: ours first, then the manifest's, then secrets, then what nobody may override."""
+    work, node_programs = (folder.work, folder.programs) if fixed is None else (fixed.work, fixed.programs)
     path = [venv / "bin"] if venv is not None else []
-    path += [*(folder.work / programs for programs in built.programs), *(tool / "bin" for tool in fetched)]
-    path += [*tools.path, folder.programs]
-    exported = (variable.replace(SOURCE, str(folder.work)).partition("=") for variable in built.variables)
+    path += [*(work / programs for programs in built.programs), *(tool / "bin" for tool in fetched)]
+    path += [*tools.path, node_programs]
+    exported = (variable.replace(SOURCE, str(work)).partition("=") for variable in built.variables)
     environment = {
-        **default_environment(folder.work, Path("/tmp") if private_tmp else folder.tmp),  # noqa: S108 - its own
+        **default_environment(work, Path("/tmp") if private_tmp else folder.tmp),  # noqa: S108 - its own
         "PATH": ":".join([*map(str, path), *SYSTEM_PATH]),
         **({"NODE_ENV": "production"} if plan.installs_node else {}),
         **dict(tools.variables),
@@ -346,7 +360,7 @@ def environment_of(
         **({} if plan.worker else {"PORT": str(port)}),
         **identity_variables(plan),
     }
-    environment |= python_variables(built, folder.work, venv, environment)
+    environment |= python_variables(built, work, venv, environment)
     if secrets_folder is not None:
         environment["SECRETS_DIR"] = str(secrets_folder)
         if DATABASE_CA in secret_values:  # drivers take a path, which is known only now; the URL has an `sslmode`

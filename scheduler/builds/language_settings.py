@@ -39,7 +39,7 @@ def configure_languages(workspace: Workspace) -> None:
         workspace.defaults |= {"BUNDLE_USER_CACHE": str(cache / "bundler"), "GEM_SPEC_CACHE": str(cache / "gems")}
         workspace.export({"GEM_HOME": str(source / ".gem")})
         # The package's own gemrc makes `gem install` write to the read-only environment.
-        gemrc = workspace.write_temporary("gemrc", f"gemhome: {json.dumps(str(source / '.gem'))}\n")
+        gemrc = workspace.write_temporary("gemrc", f"gemhome: {json.dumps(str(workspace.seen_source / '.gem'))}\n")
         workspace.defaults["GEMRC"] = str(gemrc)
         workspace.source_programs.append(".gem/bin")
     if is_packaged("php"):

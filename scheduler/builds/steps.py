@@ -108,11 +108,12 @@ def _finish(workspace: Workspace, python: PythonEnvironment | None, key: str, be
     if source.is_symlink() or not source.is_dir():
         raise build_error("the build removed its own source directory")
     source.parent.chmod(0o700)  # sealing makes the files readable, and only the daemon needs them from now on
-    seal(source, workspace.owner)
+    seal(source, workspace.owner, seen_at=workspace.seen_source)
     import_path = built.import_path
     if python is not None and python.is_private:
         seal_shared_folder(python.venv, workspace.owner)
-        import_path = tuple(dict.fromkeys([*editable_paths(python.venv, "lib/*/site-packages", source), *import_path]))
+        editable = editable_paths(python.venv, "lib/*/site-packages", workspace.seen_source)
+        import_path = tuple(dict.fromkeys([*editable, *import_path]))
     size, entries = measure((source,), FILES_MAX)
     built = replace(
         built, import_path=import_path, added_bytes=max(0, size - before[0]), added_files=max(0, entries - before[1])

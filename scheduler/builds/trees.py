@@ -20,7 +20,7 @@ CHUNK_BYTES = 1 << 30
 NO_RANGE_COPY = (errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.EPERM)
 
 
-def seal(root: Path, builder: int | None) -> None:
+def seal(root: Path, builder: int | None, *, seen_at: Path | None = None) -> None:
     """Make a tree the daemon's and writable by nobody else, after the build's last process has ended.
 
     Sockets, pipes and hard links to other users' files are removed. Absolute links into the tree become relative, so
@@ -28,6 +28,7 @@ def seal(root: Path, builder: int | None) -> None:
 
     Args:
         builder: The build's user; None if that is the daemon's.
+        seen_at: The path at which the build saw the tree, if that is another.
     """
     uid, gid = os.getuid(), os.getgid()
     waiting = [str(root)]
@@ -42,7 +43,10 @@ def seal(root: Path, builder: int | None) -> None:
             if stat.S_ISDIR(status.st_mode):
                 waiting.append(str(path))
             elif stat.S_ISLNK(status.st_mode):
-                if (target := path.readlink()).is_relative_to(root):
+                target = path.readlink()
+                if seen_at is not None and target.is_relative_to(seen_at):
+                    target = root / target.relative_to(seen_at)
+                if target.is_relative_to(root):
                     path.unlink()
                     path.symlink_to(os.path.relpath(target, folder))
                 os.chown(path, uid, gid, follow_symlinks=False)

@@ -221,5 +221,5 @@ async def _install_members(
         return tuple(
             [f"{path}/src" if await trio.Path(source, path, "src").is_dir() else path for _, path in project.local]
         )
-    found = await trio.to_thread.run_sync(editable_paths, source, PROJECT_FOLDER, source)
+    found = await trio.to_thread.run_sync(editable_paths, source, PROJECT_FOLDER, workspace.seen_source)
     return tuple(dict.fromkeys([*found, PROJECT_FOLDER]))

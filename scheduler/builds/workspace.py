@@ -144,6 +144,11 @@ class Workspace:
         return self.tools.python or self.sandbox.interpreter.path
 
     @property
+    def seen_source(self) -> Path:
+        """The source as the steps see it. Replicas see their copy there too, so paths in the output stay valid."""
+        return self.sandbox.work_at or self.source
+
+    @property
     def tmp(self) -> Path:
         return self.builds.scratch / "tmp"
 
@@ -250,6 +255,7 @@ class Workspace:
 
         Args:
             kind: What the log and the error call the step, such as "install".
+            command, variables: The step gets `seen_source` wherever they name `source`.
             variables: Override the owner's settings.
             path: Directories to put first on PATH.
 
@@ -294,13 +300,15 @@ class Workspace:
         self, command: Sequence[str], environment: Mapping[str, str], readable: Sequence[Path], writable: Sequence[Path]
     ) -> Launch:
         settings, runtimes = self._settings, (*self.node.readable, *self.tools.readable, *self.fetched)
+        source, seen = str(self.source), str(self.seen_source)
         return Launch(
             replica_id=self._name,
             run_id=secrets.token_hex(8),
             group=f"build.{self.plan.app}",
-            command=self.tools.activated(command),
-            environment=environment,
+            command=self.tools.activated([word.replace(source, seen) for word in command]),
+            environment={name: value.replace(source, seen) for name, value in environment.items()},
             work=self.source,
+            work_at=self.sandbox.work_at,
             run_folder=self.builds.run,
             log=self.builds.run / "output.log",
             readable=(self.programs, settings.folder, *runtimes, *settings.readable, *readable),
@@ -320,7 +328,7 @@ class Workspace:
         self._advice = version_advice(self.log.recent) or self._advice
         if outcome.code == 0:
             return
-        cause = failure_cause(self.log.recent).replace(f"{self.source}/", "")
+        cause = re.sub(rf"(?<![\w.@\])-]){re.escape(str(self.seen_source))}/", "", failure_cause(self.log.recent))
         if outcome.reason != "exited":
             raise FailedError(f"{kind} was interrupted: {outcome}")
         if "no space left on device" in cause.lower():

@@ -9,7 +9,9 @@ environment). It imports nothing from the project, because only this file is mou
     death_signal  exit when the supervising shim dies; set after the change of user, which would clear it
     cgroups       control groups to enter
     mounts        {"tmpfs": {path: options}, "read": [paths], "write": [paths], "files": {path: source}}: new mount and
-                  IPC namespaces with these empty directories, these paths restored in them, and these files replaced
+                  IPC namespaces with these empty directories, these paths restored in them, and these files replaced;
+                  with "own": [paths], a new root directory that has these empty directories besides the machine's,
+                  and then "binds": [[source, path, is writable]]
     sticky        directories to make writable by every user, like /tmp
     cwd, umask    the working directory and the file creation mask
     rlimits       {"nproc": 512, "nofile": 1024, …}
@@ -76,7 +78,8 @@ AF_UNIX, AF_INET, AF_INET6, AF_NETLINK = 1, 2, 10, 16
 TIOCSTI, TIOCLINUX = 0x5412, 0x541C
 CLONE_NEWNS, CLONE_NEWIPC, CLONE_NEWUSER = 0x20000, 0x8000000, 0x10000000
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
-MS_REMOUNT, MS_BIND, MS_REC, MS_SLAVE = 0x20, 0x1000, 0x4000, 0x80000
+MS_REMOUNT, MS_BIND, MS_MOVE, MS_REC, MS_UNBINDABLE, MS_SLAVE = 0x20, 0x1000, 0x2000, 0x4000, 0x20000, 0x80000
+NEW_ROOT = "/dev/shm"  # noqa: S108 - only a place to assemble it, in the new mount namespace
 MSG_FASTOPEN = 0x20000000
 FLAGS_AT = {"sendto": 3, "sendmsg": 2, "sendmmsg": 3}
 """Which argument holds the flags."""
@@ -245,6 +248,10 @@ def mount_privately(mounts: dict[str, Any]) -> None:
                 (os.mkdir if os.path.isdir(source) else os.mknod)(target)  # noqa: PTH112
             bind(source, target, writable=path in mounts["write"])
         os.close(fd)
+    if mounts.get("own"):
+        replace_root(mounts["own"])
+    for source, path, writable in mounts.get("binds", ()):
+        bind_without_links(source, path, writable=writable)
     os.umask(umask)
 
 
@@ -254,11 +261,51 @@ def map_own_ids(uid: int, gid: int) -> None:
     write_file("/proc/self/gid_map", f"{gid} {gid} 1")
 
 
+def replace_root(own: list[str]) -> None:
+    """Enter a root directory with the machine's entries and these further directories, which hide their namesakes."""
+    hidden = {path.split("/")[1] for path in own}
+    entries = [entry for entry in os.scandir("/") if entry.name not in hidden]
+    mount("tmpfs", NEW_ROOT, MS_NOSUID | MS_NODEV, "mode=0755,size=1m")
+    mount("none", NEW_ROOT, MS_UNBINDABLE)  # so that the copy of /dev leaves it out
+    for entry in entries:
+        target = NEW_ROOT + entry.path
+        if entry.is_symlink():
+            os.symlink(os.readlink(entry.path), target)  # noqa: PTH115, PTH211 - as small as can be
+        elif os.access(entry.path, os.F_OK):  # another user's FUSE mount, for one, is closed to the app anyway
+            (os.mkdir if entry.is_dir() else os.mknod)(target)
+            mount(entry.path, target, MS_BIND | MS_REC)
+    for path in own:
+        os.makedirs(NEW_ROOT + path)  # noqa: PTH103 - as small as can be
+    mount("none", NEW_ROOT, MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID | MS_NODEV)
+    os.chdir(NEW_ROOT)
+    mount(".", "/", MS_MOVE)
+    check(_libc.chroot(b"."), "cannot change the root directory")
+
+
+def bind_without_links(source: str, path: str, *, writable: bool) -> None:
+    """Mount at a path in which a running app may put a link at any time."""
+    try:
+        fd = os.open(path, os.O_PATH | os.O_DIRECTORY)
+    except OSError as error:
+        fail(f"cannot mount {path}: {error.strerror}")
+    opened = f"/proc/self/fd/{fd}"
+    if os.readlink(opened) != path:  # noqa: PTH115 - as small as can be
+        fail(f"cannot mount {path}: the path leads through a symbolic link")
+    mount(source, opened, MS_BIND | MS_REC)
+    os.close(fd)
+    if not writable:
+        make_read_only(path)
+
+
 def bind(source: str, path: str, *, writable: bool) -> None:
     mount(source, path, MS_BIND | MS_REC)
     if not writable:
-        locked = os.statvfs(path).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)  # a user namespace may not clear these
-        mount("none", path, MS_BIND | MS_REMOUNT | MS_RDONLY | locked)
+        make_read_only(path)
+
+
+def make_read_only(path: str) -> None:
+    locked = os.statvfs(path).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)  # a user namespace may not clear these
+    mount("none", path, MS_BIND | MS_REMOUNT | MS_RDONLY | locked)
 
 
 def mount(source: str, path: str, flags: int, settings: str = "") -> None:

@@ -39,7 +39,7 @@ def shared_paths() -> list[str]:
 
 def write_own_files(launch: Launch, uid: int, gid: int) -> dict[str, str]:
     """Write the app's passwd, group and hosts to its run directory. Return their paths by the path they replace."""
-    home = str(launch.work)
+    home = str(launch.directory)
     if ":" in home or "\n" in home:
         home = "/"  # passwd cannot quote these
     contents = {

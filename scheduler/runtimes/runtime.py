@@ -81,6 +81,15 @@ class Stdio:
 
 
 @dataclass(frozen=True, slots=True)
+class Bind:
+    """Shows one of a launch's readable or writable folders at a further path, in or beside its `work_at`."""
+
+    source: Path
+    target: Path
+    writable: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Launch:
     """The parameters for starting one sandboxed app process: its command, environment, folders and limits."""
 
@@ -117,6 +126,13 @@ class Launch:
     has_own_ports: bool = False  # it may bind fixed ports; see `shim_binds.py`
     folders: tuple[FoundFolder, ...] = ()  # the machine's shared folders that it mounts
     container: ContainerRun | ExecRun | ToolRun | None = None  # runs it in container namespaces, not in the sandbox
+    work_at: Path | None = None  # the path at which it sees `work`; only for a sandbox with `fixed_paths`
+    binds: tuple[Bind, ...] = ()  # only with `work_at`
+
+    @property
+    def directory(self) -> Path:
+        """Its current directory, as it sees that."""
+        return self.work_at or self.work
 
     @property
     def user_name(self) -> str:

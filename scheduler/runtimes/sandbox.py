@@ -6,7 +6,7 @@
     none         no isolation; only if the node was started with --unsandboxed
 
 Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app its own /dev/shm, passwd,
-group and hosts, as bubblewrap does.
+group and hosts, and its folder at a fixed path, as bubblewrap does.
 
 This module only turns a `Launch` into a command line. `bwrap` and `confine.py` apply the restrictions after the shim
 has spawned them. `sandbox_probe.py` tests each level before it is used.
@@ -22,14 +22,16 @@ from __future__ import annotations
 import json
 import os
 import stat
+from dataclasses import field
 from enum import Enum
 from pathlib import Path
 from typing import Any
 
 from mesh.dataclass import dataclass
 from scheduler.runtimes import confine, etc_files
+from scheduler.runtimes.fixed_paths import FixedPaths
 from scheduler.runtimes.procfs import threads_of_user
-from scheduler.runtimes.runtime import Launch
+from scheduler.runtimes.runtime import Bind, Launch
 from scheduler.runtimes.shim_wire import ENV_FD, INFO_FD, SOCKETS_FD
 from scheduler.runtimes.user_ids import UserTable, derived_id
 
@@ -91,6 +93,7 @@ class Sandbox:
         users: Assigns the apps' uids where the derived ones are not mapped.
         shared_user: Whether apps under bubblewrap keep the uid of a root daemon, because no other uid is available.
         copies_sockets: Whether the shim may copy an app's descriptors (pidfd_getfd).
+        paths: The paths that apps see, if there is a mount namespace.
     """
 
     rung: SandboxLevel
@@ -107,6 +110,7 @@ class Sandbox:
     users: UserTable | None = None
     shared_user: bool = False
     copies_sockets: bool = False
+    paths: FixedPaths = field(default_factory=FixedPaths)
 
     @property
     def name(self) -> str:
@@ -119,6 +123,16 @@ class Sandbox:
     def has_own_hosts(self) -> bool:
         """Whether each app gets an /etc/hosts of its own."""
         return self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts
+
+    @property
+    def fixed_paths(self) -> FixedPaths | None:
+        """The paths that apps see; None if they see the machine's, for lack of a mount namespace."""
+        return self.paths if self.has_own_hosts else None
+
+    @property
+    def work_at(self) -> Path | None:
+        """The value of `Launch.work_at` for an app or its build."""
+        return None if self.fixed_paths is None else self.fixed_paths.work
 
     @property
     def why_no_services(self) -> str:
@@ -190,7 +204,8 @@ class Sandbox:
         """Return the folders in which the files of an app without shared folders may get those bits."""
         if self.rung is not SandboxLevel.LANDLOCK:
             return []
-        return [*map(os.path.realpath, _writable(launch)), *([TMP, SHM] if self.own_mounts else [])]
+        mounted = [str(bind.target) for bind in _binds(launch) if bind.writable]
+        return [*map(os.path.realpath, _writable(launch)), *mounted, *([TMP, SHM] if self.own_mounts else [])]
 
     def user_of(self, launch: Launch) -> int | None:
         """Return the uid that owns a launch's sockets and pipes, or None if that is the daemon's."""
@@ -270,7 +285,7 @@ class Sandbox:
 
     def _inner_options(self, launch: Launch) -> dict[str, Any]:
         options: dict[str, Any] = {
-            "cwd": str(launch.work),
+            "cwd": str(launch.directory),
             "umask": 0o022,
             "rlimits": {
                 "nproc": self._processes_max(launch),
@@ -325,7 +340,9 @@ class Sandbox:
         if self.rung is SandboxLevel.LANDLOCK:  # Landlock does not stop the owner of a shared file from using chmod
             shared = (path for path in launch.readable if not any(_is_below(each, [path]) for each in writable))
             read += [str(path) for path in shared if path.is_dir()]
-        return {"tmpfs": tmpfs, "read": read, "write": covered(writable), "files": files}
+        binds = [(str(bind.source), str(bind.target), bind.writable) for bind in _binds(launch)]
+        own = [str(path) for path in _own_folders(launch)]
+        return {"tmpfs": tmpfs, "read": read, "write": covered(writable), "files": files, "own": own, "binds": binds}
 
     def _processes_max(self, launch: Launch) -> int:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;
@@ -370,6 +387,10 @@ class Sandbox:
             argv += ["--ro-bind", path, path]
         for path in writable:
             argv += ["--bind", path, path]
+        for folder in _ancestors([str(path) for path in _own_folders(launch)]):
+            argv += _folder(folder)
+        for bind in (*_binds(launch), *_pins(launch)):
+            argv += ["--bind" if bind.writable else "--ro-bind", str(bind.source), str(bind.target)]
         return [*argv, "--remount-ro", "/dev", "--remount-ro", "/", "--chdir", "/", "--"]
 
 
@@ -396,6 +417,33 @@ def _is_below(path: str, folders: list[str | Path]) -> bool:
 
 def _writable(launch: Launch) -> list[str]:
     return [str(path) for path in (launch.work, *launch.writable)]
+
+
+def _binds(launch: Launch) -> list[Bind]:
+    """Return the mounts that put a launch's folders at their fixed paths, the app's own folder first."""
+    if launch.work_at is None:
+        return []
+    return [Bind(launch.work, launch.work_at, writable=True), *launch.binds]
+
+
+def _own_folders(launch: Launch) -> list[Path]:
+    """Return the mount points that the sandbox creates. Those in the app's folder exist already."""
+    return [bind.target for bind in _binds(launch) if launch.directory not in bind.target.parents]
+
+
+def _pins(launch: Launch) -> list[Bind]:
+    """Return mounts that keep the app from renaming the folders above a mount point in its own folder.
+
+    bubblewrap follows links to a mount point. A running app could put one there while `apps exec` starts, and so have
+    its volume mounted over the programs that confine it. Linux refuses to rename a folder that is a mount point
+    anywhere in the caller's namespace. These mounts are at the folder's path on the machine, so the app's fixed path
+    gets no further boundary for `rename`.
+    """
+    parents: set[Path] = set()
+    for bind in launch.binds:
+        if launch.directory in bind.target.parents:
+            parents.update(bind.target.relative_to(launch.directory).parents[:-1])
+    return [Bind(launch.work / parent, launch.work / parent, writable=True) for parent in sorted(parents)]
 
 
 def _folder(path: str) -> list[str]:

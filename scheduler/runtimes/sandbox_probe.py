@@ -32,6 +32,7 @@ from mesh.loop.linux_calls import process_descriptor
 from scheduler.ports import free_port
 from scheduler.runtimes import confine, user_ids
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS, ControlGroups
+from scheduler.runtimes.fixed_paths import FixedPaths, choose_paths
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime, read_file
@@ -153,8 +154,9 @@ async def probe_rung(
     if rung is SandboxLevel.UID and not can_filter_tcp() and not may_copy_descriptors(of_other_user=True):
         networks, network_error = networks[-1:], NEEDS_FILTER  # as in a container with the default capabilities
     users = await trio.to_thread.run_sync(_user_table, folder, seed)
+    paths = await trio.to_thread.run_sync(_fixed_paths, folder)
     for network, own_mounts, interpreter in itertools.product(networks, mounts, interpreters()):
-        sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter, users)
+        sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter, users, paths)
         brokered, own, supervised = network
         sandbox = replace(
             sandbox, scoped=scoped, brokered=brokered, own_network=own, supervised=supervised, own_mounts=own_mounts
@@ -301,10 +303,23 @@ def _open_the_way(folder: Path) -> list[tuple[Path, int]]:
     return closed
 
 
-def _sandbox(rung: SandboxLevel, seed: str, interpreter: Interpreter, users: user_ids.UserTable | None) -> Sandbox:
+def _fixed_paths(folder: Path) -> FixedPaths:
+    """Choose paths that hide neither the node's home, nor the programs and folders that it gives to builds."""
+    needed = [folder, *(interpreter.prefix for interpreter in interpreters())]
+    if node := shutil.which("node"):
+        needed.append(Path(node))
+    for name, value in os.environ.items():
+        if value.startswith("/") and name.startswith(("PIP_", "SSL_")):
+            needed.append(Path(value))
+    return choose_paths(needed)
+
+
+def _sandbox(
+    rung: SandboxLevel, seed: str, interpreter: Interpreter, users: user_ids.UserTable | None, paths: FixedPaths
+) -> Sandbox:
     bwrap = shutil.which("bwrap") or "" if rung is SandboxLevel.BUBBLEWRAP else ""
     sandbox = Sandbox(rung, seed, interpreter, _shim_python(), bwrap=bwrap, sized_tmp=bool(bwrap) and _sizes_tmp(bwrap))
-    return replace(sandbox, users=users, shared_user=os.getuid() == 0 and bool(_why_no_own_users()))
+    return replace(sandbox, users=users, paths=paths, shared_user=os.getuid() == 0 and bool(_why_no_own_users()))
 
 
 def _sizes_tmp(bwrap: str) -> bool:
@@ -385,4 +400,5 @@ def _launch(place: Path, sandbox: Sandbox, port: int) -> Launch:
         exclusive=False,
         renewal_limit_s=PROBE_S_MAX,
         entitled=boottime(),
+        work_at=sandbox.work_at,
     )

@@ -237,12 +237,12 @@ class Attachments:
             for spec in linked:
                 owner = self._sandbox.owner_of(user_of(plan))
                 links.give_volume(contents[spec.name], owner)
-                if request.work is not None:
-                    mount_points.link_volume(request.work, spec, contents[spec.name], owner)
+            if linked and request.work is not None:
+                mount_points.place_volumes(request.work, plan, contents, self._sandbox, running)
             folders.prepare()
             (folders.runs / run.run_id).write_text(json.dumps(asdict(run)))
 
-        await self.live(record.app)  # forgets the runs that have ended
+        running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
         add = mount_points.with_folders if plan.container is None else _with_mounts

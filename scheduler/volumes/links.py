@@ -1,4 +1,4 @@
-"""Puts volumes into a replica's folder as symbolic links, and gives a new volume its first files. It blocks.
+"""Gives a new volume its first files, and collects a file that has replaced its link. It blocks.
 
 The source and the app decide what is in that folder, so no link in it is followed.
 """
@@ -13,8 +13,10 @@ from pathlib import Path, PurePosixPath
 
 from mesh.errors import FailedError
 from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.replica_files import read_mounts
 from scheduler.builds.trees import copy_tree
 from scheduler.manifest.manifest import VolumeSpec
+from scheduler.runtimes.fixed_paths import is_volume_target
 from scheduler.runtimes.messages import BUILD_FAILED
 from scheduler.volumes.folders import sync_path
 
@@ -44,7 +46,7 @@ def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
     Raises:
         FailedError: Something else has replaced the link.
     """
-    if not os.path.lexists(work / spec.path):
+    if not os.path.lexists(work / spec.path) or (not spec.is_file and spec.path in read_mounts(work)):
         return
     with checked_path(work, spec, content.parent, None) as place:
         if place.is_symlink():
@@ -95,7 +97,7 @@ def checked_path(work: Path, spec: VolumeSpec, volumes: Path, owner: int | None)
                 os.chown(folder, owner, owner)
         place = folder / path.name
         if place.is_symlink():
-            if not place.readlink().is_relative_to(volumes):
+            if not (place.readlink().is_relative_to(volumes) or is_volume_target(place.readlink())):
                 raise _unusable(spec, f"{path} is a symbolic link", "remove the link, or change the path")
         elif place.exists() and spec.is_file and not place.is_file():
             raise _unusable(spec, f"{path} is not a file", "use `path` for a folder")

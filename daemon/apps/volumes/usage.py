@@ -16,6 +16,7 @@ from mesh.errors import ConflictError, FreecloudError, OutcomeUnknown, Unavailab
 from mesh.loop.sleep import sleep_on_grid
 from mesh.sizes import manifest_size
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
+from scheduler.agent.replica_files import read_mounts
 from scheduler.volumes.attachments import VolumeRun, missing_folder
 from scheduler.volumes.contents import Place
 from scheduler.volumes.steps import UNNAMED
@@ -84,6 +85,8 @@ class Usage:
         problems = []
         for run, path in ((each, path) for each in runs if each.role == "replica" for path in each.paths):
             with suppress(OSError):  # the replica has ended
+                if path not in run.files and path in read_mounts(Path(run.work)):
+                    continue
                 if not (link := Path(run.work, path)).is_symlink() and link.exists():
                     effect = (
                         "snapshots miss its changes until it stops" if path in run.files else "its data is not kept"

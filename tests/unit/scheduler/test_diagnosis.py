@@ -50,6 +50,7 @@ def explained(code: int, line: str, files: tuple[str, ...] = BOTH, plan: Replica
         (126, "/bin/sh: 1: exec: ./start.sh: Permission denied", "command is not executable: ./start.sh; run `chmod"),
         (2, "python: can't open file '/my home/web-1/work/main.py': [Errno 2] No", "file not found: main.py; check"),
         (1, "Error: Cannot find module '/apps/web-1/work/index.js'", "file not found: index.js; check `command`"),
+        (1, "Error: Cannot find module '/app/work/index.js'", "file not found: work/index.js; check `command`"),
         (1, "ModuleNotFoundError: No module named 'flask'", "module not found: flask; add `install: requirements.txt`"),
         (1, "/usr/bin/python3.11: No module named gunicorn", "module not found: gunicorn; add `install: requirements"),
         (1, "Error: Cannot find module 'express'", "module not found: express; add `install: package.json`"),
@@ -61,6 +62,18 @@ def test_a_missing_command_file_or_module_is_named_with_its_cure(code: int, line
     cause = explained(code, line)
     assert cause.text.startswith(text)
     assert cause.certain
+    assert len(CANNOT_START + cause.text) <= DETAIL_CHARACTERS_MAX
+
+
+@pytest.mark.parametrize("was_healthy", [False, True])
+@pytest.mark.parametrize(
+    "line",
+    ["OSError: [Errno 18] Invalid cross-device link: 'a' -> 'b'", "Error: EXDEV: cross-device link not permitted"],
+)
+def test_a_rename_across_mounts_is_named(line: str, was_healthy: bool) -> None:
+    log = [LogRecord(0, "stderr", line, False)]
+    cause = explain_exit(PLAN, RunExit(1, None, 0, "exited"), log, (), was_healthy=was_healthy)
+    assert cause.text.startswith("exit status 1: cannot rename a file across mounts")
     assert len(CANNOT_START + cause.text) <= DETAIL_CHARACTERS_MAX
 
 

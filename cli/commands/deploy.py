@@ -142,6 +142,7 @@ def deploy_options(options: argparse.Namespace) -> DeployOptions:
         servers=[key for key in SERVER_FLAGS if getattr(options, key)],
         volumes=options.volumes,
         refresh_packages=options.refresh_packages,
+        pull=options.pull,
         env_files=[Path(name) for name in options.env_file or ()],
         has_manifest_flag=bool(options.manifest),
         is_quiet=options.json,

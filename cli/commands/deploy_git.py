@@ -48,6 +48,8 @@ def deploy_url(options: argparse.Namespace, secrets: Mapping[str, str]) -> int:
     if empty := [name for name, value in request.items() if value == ""]:
         raise UsageError(f"--{empty[0]} is empty", hint="give a value, or omit it")
     request |= {"url": options.folder, "follow": options.follow, "refresh_packages": options.refresh_packages}
+    if options.pull:
+        request["pull"] = True
     if options.every is not None:
         request["poll_s"] = duration_ms(options.every) // 1000
     if options.dockerfile:

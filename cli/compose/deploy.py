@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,8 +16,9 @@ from cli import output
 from cli.compose.host_folders import HostFolders
 from cli.compose.progress import follow_project, print_plan
 from cli.options import client_of
-from daemon.apps.compose.plan import Facts, PlannedApp
+from daemon.apps.compose.plan import EXTERNAL_PREFIX, Facts, PlannedApp
 from daemon.apps.compose.problems import ComposeError
+from daemon.apps.compose.project import MountKind
 from daemon.apps.compose.translation import translate
 from daemon.apps.source.compose_folder import LocalProject, load_folder
 from daemon.client import Client, segment
@@ -73,9 +75,13 @@ def _load(options: argparse.Namespace, folder: Path, files: Sequence[Path]) -> L
 def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
     client = client_of(options)
     request = local.request | {"folders": _given_choices(options, local), "prune": options.prune}
+    request |= {"pull": True} if options.pull else {}
     host = HostFolders(options, client, local)
     request |= {"host_paths": host.paths} if host.paths else {}
-    shared = [host.source_named(name) for name in options.share_folder or ()]
+    shared = [host.source_named("--share-folder", name) for name in options.share_folder or ()]
+    for key in (_mount_named(name, local, host) for name in options.start_empty or ()):
+        if key in shared or request["folders"].setdefault(key, "empty") != "empty":
+            raise UsageError(f"{key} cannot both start empty and be shared or copied")
     if both := [source for source in shared if source in request["folders"]]:
         raise UsageError(f"{both[0]} cannot be both shared and copied")
     for path in () if options.plan else shared:
@@ -87,7 +93,11 @@ def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
         _check_room(client, local.root, plan)
         return print_plan(options, plan)
     undecided = [each for each in plan["folders"] if each["choice"] is None]
-    if answers := _ask(undecided, local.root, host) | _offer_to_share(plan.get("new_folders", ()), host):
+    answers = _ask([each for each in undecided if "empty_volume" not in each], local.root, host)
+    answers |= _ask_to_start_empty([each for each in undecided if "empty_volume" in each], host)
+    asked = {each["path"] for each in plan["folders"]}
+    answers |= _offer_to_share([path for path in plan.get("new_folders", ()) if path not in asked], host)
+    if answers:
         for path in (path for path, answer in answers.items() if answer == "share"):
             host.share(path)
         request["folders"] |= answers
@@ -128,10 +138,20 @@ def _given_choices(options: argparse.Namespace, local: LocalProject) -> dict[str
     return choices
 
 
+def _mount_named(name: str, local: LocalProject, host: HostFolders) -> str:
+    """Return the key of the external volume or the path that `--start-empty` names."""
+    for service in local.project.services.values():
+        for mount in service.mounts:
+            is_named = name.removeprefix(EXTERNAL_PREFIX) in (mount.source, mount.node.text())
+            if mount.kind is MountKind.EXTERNAL and is_named:
+                return EXTERNAL_PREFIX + mount.source
+    return host.source_named("--start-empty", name)
+
+
 def _warn_of_unused_choices(choices: dict[str, str], plan: ProjectPlan) -> None:
     decided = {each["path"]: each["choice"] for each in plan["folders"]}
     for path, choice in choices.items():
-        if choice not in ("share", decided.get(path)):
+        if choice not in ("share", "empty", decided.get(path)):
             why = "it was imported before" if path in plan["left_out"] else "it is no writable folder with content"
             output.note(f"--{choice}-folder {path} has no effect, because {why}")
 
@@ -158,6 +178,40 @@ def _ask(folders: list[ProjectFolder], root: Path, host: HostFolders) -> dict[st
         offered = choices | ({"share": f"Files that you use too: {IN_PLACE}"} if host.can_share(each["path"]) else {})
         answers[each["path"]] = prompts.choose("What does it hold?", offered)
     return answers
+
+
+def _ask_to_start_empty(folders: list[ProjectFolder], host: HostFolders) -> dict[str, str]:
+    """Ask about each mount whose content a new volume would lack."""
+    from cli.providers import prompts
+
+    answers = {}
+    for each in folders:
+        path, volume = each["path"], each["empty_volume"]
+        if prompts.can_ask():
+            output.note(f"{path}, which {', '.join(each['services'])} mounts, would become the empty volume {volume}.")
+            choices = {"stop": "Stop, so that I can import its content first", "empty": "Start with the empty volume"}
+            if host.can_share(path):
+                choices["share"] = f"Share it: {IN_PLACE}"
+            answers[path] = prompts.choose("What should happen?", choices)
+        if answers.get(path, "stop") == "stop":
+            unanswered = [other for other in folders if answers.get(other["path"], "stop") == "stop"]
+            raise _empty_volume_error(unanswered, host)
+    return answers
+
+
+def _empty_volume_error(folders: list[ProjectFolder], host: HostFolders) -> UsageError:
+    path, volume = folders[0]["path"], folders[0]["empty_volume"]
+    names = ", ".join(each["path"] for each in folders)
+    flags = " ".join(f"--start-empty {shlex.quote(each['path'])}" for each in folders)
+    hint = f"`{flags}` accepts that; `freecloud volumes import {volume} FOLDER --create` brings the content first"
+    if host.can_share(path):
+        hint += f"; `--share-folder {shlex.quote(path)}` uses it where it is"
+    return UsageError(
+        f"{names} would be replaced with {'a new, empty volume' if len(folders) == 1 else 'new, empty volumes'}",
+        why="the services would not see the files that are there, or that you put there later",
+        hint=hint,
+        code="compose.folder",
+    )
 
 
 def _offer_to_share(sources: Sequence[str], host: HostFolders) -> dict[str, str]:

@@ -24,6 +24,12 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         help="compose: use this mounted folder where it is; on a node, this also shares it",
     )
     parser.add_argument(
+        "--start-empty",
+        action="append",
+        metavar="MOUNT",
+        help="compose: replace this outside path, empty folder or external volume with a new, empty volume",
+    )
+    parser.add_argument(
         "--ship-folder",
         action="append",
         metavar="DIR",
@@ -33,5 +39,5 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 
 def used_flags(options: argparse.Namespace) -> list[str]:
     """Name those of these flags that were given."""
-    flags = ("--profile", "--prune", "--without", "--import-folder", "--ship-folder", "--share-folder")
+    flags = ("--profile", "--prune", "--without", "--import-folder", "--ship-folder", "--share-folder", "--start-empty")
     return [flag for flag in flags if getattr(options, flag[2:].replace("-", "_"))]

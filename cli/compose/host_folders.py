@@ -35,14 +35,14 @@ class HostFolders:
             if (path := self._resolved(self._written(source))).isprintable():
                 self.paths[source] = path
 
-    def source_named(self, name: str) -> str:
+    def source_named(self, flag: str, name: str) -> str:
         """Return the source of the mount that a flag names, by its path from here or from the project's folder."""
         places = [os.path.normpath(base / os.path.expanduser(name)) for base in (Path.cwd(), self._root)]  # noqa: PTH111
         for place in places if name else ():
             for mount in self._mounts:
                 if place in (self._written(mount.source), self.paths.get(mount.source)):
                     return mount.source
-        raise UsageError(f"--share-folder {name}: no service mounts this folder")
+        raise UsageError(f"{flag} {name}: no service mounts this folder")
 
     def share(self, source: str) -> None:
         """Share a mount's folder, unless a share holds it. One of the project's own is created if it is missing."""

@@ -67,7 +67,10 @@ def _plan_notes(options: argparse.Namespace, plan: ProjectPlan) -> list[str]:
     ]
     for folder in plan["folders"]:
         path = folder["path"]
-        if folder["choice"] is None:
+        if volume := folder.get("empty_volume"):
+            condition = "" if folder["choice"] else f", if you agree or add `--start-empty {path}`"
+            notes.append(f"would replace {path} with the new, empty volume {volume}{condition}")
+        elif folder["choice"] is None:
             flags = f"`--import-folder {path}`, `--ship-folder {path}` or `--share-folder {path}`"
             notes.append(f"the deploy will ask whether {path} holds data or code, unless you add {flags}")
         elif folder["needs_content"]:

@@ -20,7 +20,7 @@ EXCLUDED = {
     "--compose": ("--manifest", "--process", "--port", "--publish", "--provider", "--refresh-packages"),
     "--detect": ("--manifest", "--provider"),
     "--entry": ("--manifest", "--provider", "--process"),
-    "--provider": ("--build", "--mount", "--port", "--publish", "--no-page-check"),
+    "--provider": ("--build", "--mount", "--port", "--publish", "--no-page-check", "--pull"),
     **dict.fromkeys(("--redis", "--mongodb", "--mysql"), ("--process", "--provider", "--compose")),
 }
 
@@ -29,6 +29,9 @@ def add_container_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--image", metavar="REF", help="deploy an image from a registry; no folder is needed")
     parser.add_argument(
         "--image-archive", action="append", metavar="FILE", help="deploy the output of `docker save` (- for stdin)"
+    )
+    parser.add_argument(
+        "--pull", action="store_true", help="take the images that the tags name now, in place of the deployed ones"
     )
     parser.add_argument(
         "--dockerfile", nargs="?", const=True, metavar="FILE", help="build the folder's Dockerfile, or this one"

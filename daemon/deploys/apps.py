@@ -46,6 +46,7 @@ class Deployment:
     installed: Installed | None = None  # the catalog entry that the manifest comes from
     settings: Mapping[str, str] = field(default_factory=dict)  # new stored settings of such an app
     joining: Joining | None = None  # see `with_main_app`
+    pull: bool = False  # ask the registry, although the app has volumes and an image for its reference
 
 
 def described_commit(author: str, subject: str, repository: str = "") -> Commit:
@@ -165,6 +166,11 @@ async def _release(
         from daemon.deploys.steps.images import empty_bundle
 
         bundle = await empty_bundle(services)
+    stored = deployment.images
+    if draft.manifest.container is not None and not stored and not deployment.pull:
+        from daemon.deploys.steps.images import keep_images
+
+        stored = await keep_images(services, draft.manifest, emit)
     with services.bundles.holding(bundle):
         await create_release(
             services,
@@ -173,7 +179,7 @@ async def _release(
             lambda: draft_deployment(services, caller, deployment),
             emit,
             bundle=bundle,
-            stored=deployment.images,
+            stored=stored,
             refresh=deployment.refresh,
             front_page=deployment.front_page,
             has_snapshot=deployment.has_snapshot,

@@ -41,6 +41,7 @@ class GitDeployment:
     poll_s: int | None = None
     front_page: str | None = None  # see `create_release`
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    pull: bool = False  # see `Deployment`
 
 
 async def accept_repository(services: AppComponents, caller: Caller, request: GitDeployment) -> Work[DeployLine]:
@@ -93,7 +94,7 @@ async def _deploy(
         prepared = await prepare(services, checkout, source, request.name, request.secrets)
     await emit(deploy_line(shown, None, f"packing commit {commit[:SHORT]}", output=prepared.notes))
     deployment = replace(_deployment(source, commit, prepared), refresh=request.refresh, front_page=request.front_page)
-    deployment = with_main_app(services, caller.principal, deployment)
+    deployment = with_main_app(services, caller.principal, replace(deployment, pull=request.pull))
     source = source if deployment.joining is None else replace(source, process="")  # the main app follows the branch
     must_follow, first = request.follow, 0
 

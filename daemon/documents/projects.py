@@ -7,17 +7,18 @@ from typing import Literal, NotRequired, TypedDict
 from daemon.documents.apps import AppRemoved, AppSummary, DeployLine, LogLine, PlannedPort, PublishedPort
 from daemon.documents.volumes import Volume
 
-FolderChoice = Literal["import", "ship"]
+FolderChoice = Literal["import", "ship", "empty"]
 ServiceState = Literal["healthy", "completed", "unchanged", "stopped", "rolled-back", "failed", "skipped", "removed"]
 
 
 class ProjectFolder(TypedDict):
-    """A folder of the project that has content and that a service may write to."""
+    """A mount that needs an answer: a writable folder with content, or one that would become an empty volume."""
 
-    path: str  # Relative to the project's folder; the key in a request's `folders` and `uploads`
+    path: str  # Its path, or volume:NAME for an external volume; the key in a request's `folders` and `uploads`
     services: list[str]  # Services that mount it
-    choice: FolderChoice | None  # import: into a volume, once; ship: with each deploy; null until `folders` says
+    choice: FolderChoice | None  # import: once; ship: with each deploy; empty: a new volume; null until `folders` says
     needs_content: bool  # Whether this deploy imports it, from `uploads` or else from the bundle
+    empty_volume: NotRequired[str]  # The volume, as APP/NAME, that would replace it without its content
 
 
 class PlannedService(TypedDict):

@@ -82,7 +82,7 @@ def test_a_project_is_stopped_started_and_deployed_without_its_registry(
     assert inside(node, "shop-db", "cat", "/data/order").split() == ["db", "web", "-web", "-db", "db", "web"]
 
     setting[1].stop()
-    again = succeeded(node.run("deploy", str(shop), "--compose"))
+    again = succeeded(node.run("deploy", str(shop), "--compose", "--pull"))
     assert (again.out.count("unchanged"), again.err.count("keeps its copy of box:1")) == (2, 2)
     assert "left out db.cap_add=SYS_TIME" in again.err
 

@@ -28,6 +28,7 @@ DEPLOY = schema(
     bundle="string",
     images="string[]",
     refresh_packages="boolean",
+    pull="boolean",
     unedited_manifest="string",
     commit="string",
     dirty="boolean",
@@ -59,7 +60,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     unedited = None if before_edits is None else AppYaml(before_edits)
     commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
     deployment = Deployment(file, wanted.get("bundle"), images, unedited, origin, refresh, commit)
-    deployment = replace(deployment, front_page=front_page_in(wanted))
+    deployment = replace(deployment, front_page=front_page_in(wanted), pull=bool(wanted.get("pull")))
     return JobProgress(call, await call.services.deploys.deploy_app(caller_of(call, wanted), deployment))
 
 

@@ -27,5 +27,6 @@ async def deploy_repository(call: Call) -> Lines[DeployLine]:
     if poll_s is not None and not follow:
         raise UsageError("field 'poll_s' needs 'follow'")
     check_poll(poll_s)
-    request = GitDeployment(source, name, refresh, follow, poll_s, front_page_in(wanted), strings_of(wanted, "secrets"))
+    secrets, pull = strings_of(wanted, "secrets"), bool(wanted.get("pull"))
+    request = GitDeployment(source, name, refresh, follow, poll_s, front_page_in(wanted), secrets, pull)
     return JobProgress(call, await call.services.deploys.deploy_repository(caller_of(call, wanted), request))

@@ -34,6 +34,7 @@ DEPLOY = schema(
     dockerfile="string",
     secrets="object",
     refresh_packages="boolean",
+    pull="boolean",
     follow="boolean",
     poll_s="integer",
     no_page_check="boolean",

@@ -52,6 +52,7 @@ def _read(wanted: dict[str, Any]) -> ProjectDeployment:
         uploads=strings_of(wanted, "uploads"),
         images={service: digests.split(",") for service, digests in strings_of(wanted, "images").items()},
         prune=bool(wanted.get("prune")),
+        pull=bool(wanted.get("pull")),
         folder_ids=ids,
         without=wanted.get("without") or (),
         checks_pages=not wanted.get("no_page_check"),

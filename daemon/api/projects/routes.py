@@ -37,6 +37,7 @@ DEPLOY = schema(
     images="object",
     without="string[]",
     prune="boolean",
+    pull="boolean",
     no_page_check="boolean",
     detach_data="boolean",
 )

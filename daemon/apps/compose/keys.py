@@ -75,9 +75,9 @@ SERVICE = Keys(
     read="image build command entrypoint environment env_file secrets configs volumes tmpfs ports networks links "
     "container_name hostname extra_hosts depends_on healthcheck user working_dir read_only init stop_signal "
     "stop_grace_period cap_add cap_drop shm_size platform scale deploy cpus mem_limit profiles extends "
-    "mem_reservation restart ulimits volumes_from",
+    "mem_reservation restart ulimits volumes_from pull_policy",
     ignored="expose labels label_file annotations security_opt sysctls dns dns_opt dns_search domainname "
-    "logging tty stdin_open attach develop pull_policy pull_refresh_after mem_swappiness "
+    "logging tty stdin_open attach develop pull_refresh_after mem_swappiness "
     "memswap_limit oom_kill_disable oom_score_adj pids_limit cpu_count cpu_percent cpu_shares cpu_quota cpu_period "
     "cpu_rt_period cpu_rt_runtime cpuset blkio_config storage_opt cgroup_parent",
     refused={

@@ -146,7 +146,9 @@ class MountReader:
             raise source.refusal(f"the file {shown} does not exist", "create it")
         identity = _from_project(path, self._top.scope.folder)
         volume = "" if kind is MountKind.FILE else folder_volume(self._project, identity)
-        self.mounts[target] = Mount(kind, path, target, read_only, volume, source, obstacle=obstacle)
+        is_missing = self._files.kind(path) is PathKind.MISSING
+        mount = Mount(kind, path, target, read_only, volume, source, obstacle=obstacle, is_missing=is_missing)
+        self.mounts[target] = mount
 
 
 def _bound_folder(volume: Node) -> Node | None:

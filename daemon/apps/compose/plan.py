@@ -16,12 +16,17 @@ if TYPE_CHECKING:
     from scheduler.shares.choice import Shares
 
 
+EXTERNAL_PREFIX = "volume:"
+"""Begins the key of an external volume among the answers, which are otherwise by path."""
+
+
 class FolderUse(Enum):
     """The user's choice for a mounted folder."""
 
     IMPORT = "import"  # copy it into a volume once
     SHIP = "ship"  # copy it into the container for each run; the container's changes are lost
     SHARE = "share"  # mount it where it is, on the node that shares it
+    EMPTY = "empty"  # give the container a new volume, without the content that the mount has under Docker
 
 
 class Condition(Enum):
@@ -60,12 +65,13 @@ class Import:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A writable folder with content, for which the user must choose a `FolderUse`."""
+    """A mount for which the user must choose a `FolderUse`."""
 
-    folder: str  # relative to the source
+    folder: str  # a path, which is relative if it is in the source; or `EXTERNAL_PREFIX` and a volume's name
     services: tuple[str, ...]
     target: str  # its path in the first of these services
     place: Place
+    volume: str = ""  # APP/NAME of the empty volume that it would become; "" for a writable folder with content
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +97,12 @@ class Translation:
 
     project: str
     apps: tuple[PlannedApp, ...]  # in the order of deployment
-    questions: tuple[Question, ...]  # until they are answered, the manifests ship these folders
+    questions: tuple[Question, ...]  # until they are answered, the manifests ship these folders, or have the volumes
     data_folders: tuple[str, ...]  # those of the source that are volumes, and hold nothing that an app ships or builds
     ignored: tuple[Ignored, ...]
     notices: tuple[str, ...]
     new_folders: tuple[str, ...] = ()  # the mounted paths that become empty volumes, and could be shared instead
+    emptied: tuple[Question, ...] = ()  # the questions that `FolderUse.EMPTY` has answered
 
     @property
     def ignored_note(self) -> str:

@@ -36,6 +36,7 @@ class Mount:
     node: Node
     options: Node | None = None  # the `x-freecloud` of a named volume
     obstacle: tuple[str, str] | None = None  # why it works only in a share, and the hint
+    is_missing: bool = False  # its path does not exist in the source, so Docker would start with an empty folder too
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +77,10 @@ class Service:
     named_networks: frozenset[str] = frozenset()  # those of `networks` that are external or have a `name`
     is_internal: bool = False  # all its networks are
     volumes_from: tuple[tuple[str, bool], ...] = ()  # services, each with whether its mounts are read-only here
+
+    @property
+    def always_pulls(self) -> bool:
+        return self.node.at("pull_policy").value == "always"
 
 
 @dataclass(frozen=True, slots=True)

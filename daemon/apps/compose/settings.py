@@ -78,9 +78,6 @@ class SettingsReader:
         if self._service.get("image") is None:
             return False
         if policy := self._service.get("pull_policy"):
-            self._report.ignored[:] = [
-                each for each in self._report.ignored if each.place != policy.place or each.key != "pull_policy"
-            ]
             if policy.text() in ("build", "never"):
                 return False
             if not re.fullmatch(r"always|missing|if_not_present|refresh|daily|weekly|every_\w+", policy.text()):

@@ -43,7 +43,7 @@ class SharedMounts:
         """
         mount = uses[0][1]
         choice, writes = self._facts.folders.get(mount.source), not all(each.read_only for _, each in uses)
-        if choice in (FolderUse.IMPORT, FolderUse.SHIP):
+        if choice in (FolderUse.IMPORT, FolderUse.SHIP, FolderUse.EMPTY):
             return False
         before, offered = self._deployed(uses), self._offered(mount.source)
         place = before if before and self._is_same(mount.source, before) else offered

@@ -90,6 +90,7 @@ class _Translator:
             data_folders=tuple(folders),
             ignored=project.ignored,
             new_folders=tuple(self._volumes.new_folders),
+            emptied=tuple(self._volumes.emptied),
             notices=tuple(dict.fromkeys((*project.notices, *self._report.notices))),
         )
 

@@ -13,7 +13,7 @@ from daemon.apps.compose.keys import EXTENSION
 from daemon.apps.compose.mounts import target_of
 from daemon.apps.compose.names import anonymous_volume, app_name
 from daemon.apps.compose.nodes import Node
-from daemon.apps.compose.plan import Facts, FolderUse, Import, Question
+from daemon.apps.compose.plan import EXTERNAL_PREFIX, Facts, FolderUse, Import, Question
 from daemon.apps.compose.problems import Report
 from daemon.apps.compose.project import BIND_KINDS, Mount, MountKind, Project, Service
 from daemon.apps.compose.settings import Settings
@@ -21,6 +21,7 @@ from daemon.apps.compose.shared import SharedMounts, Use
 from scheduler.manifest.manifest import Manifest
 
 _NAMED = (MountKind.NAMED, MountKind.EXTERNAL)
+_WITHOUT_CONTENT = (MountKind.ELSEWHERE, MountKind.EXTERNAL, MountKind.NEW_FOLDER)
 _IN_SOURCE = (MountKind.FOLDER, MountKind.NEW_FOLDER)
 
 
@@ -48,6 +49,7 @@ class VolumePlan:
         self._by_app = {service.app: service for service in project.services.values()}
         self._existing = {app: set(names) for app, names in facts.volumes.items() if names and self._is_ours(app)}
         self.questions: list[Question] = []
+        self.emptied: list[Question] = []
         self._imported: dict[str, str] = {}  # folders by volume
         self._uses: dict[str, list[Use]] = {}  # by volume
         self._shipped: list[Use] = []
@@ -57,7 +59,7 @@ class VolumePlan:
         self._owners = self._choose_owners()
         self._check_nesting()
         self._check_replacements()
-        self._note_empty_volumes()
+        self._check_empty_volumes()
 
     def settings(self, service: Service) -> Settings:
         """Return `volumes`, `mounts`, `files`, `folders` and `node`."""
@@ -220,6 +222,8 @@ class VolumePlan:
         if mount.kind is MountKind.NEW_FOLDER:
             self._check_empty(volume, uses)
             return False
+        if choice is FolderUse.EMPTY:  # that answer was for a folder without content
+            choice = None
         if choice is None and any(self._was_shipped(user, each) for user, each in uses):
             is_answered = all(each.read_only or self._was_shipped(user, each) for user, each in uses)
             choice = FolderUse.SHIP if is_answered or self._holders(volume) else None
@@ -365,21 +369,34 @@ class VolumePlan:
                         fresh_start = f"run `freecloud apps remove {app}` first"
                         self._refuse_orphan(mount.node, app, old, service, fresh_start)
 
-    def _note_empty_volumes(self) -> None:
+    def _check_empty_volumes(self) -> None:
+        """Ask before a mount that may have content under Docker becomes a new volume. That volume is the record."""
+        deployed = {volume for each in self._facts.apps.values() for volume in mounted(each).values()}
         for name, uses in self._uses.items():
             mount, full_name = uses[0][1], f"{self._owners[name]}/{name}"
-            is_new, writes = not self._holders(name), not all(each.read_only for _, each in uses)
+            is_new = not self._holders(name) and (self._owners[name], name) not in deployed
+            writes = not all(each.read_only for _, each in uses)
             if is_new and mount.kind in (MountKind.ELSEWHERE, MountKind.NEW_FOLDER):
                 self.new_folders.append(mount.source)
-            share = f"; on a node, `--share-folder {mount.source}` mounts the real folder" * (mount.kind in BIND_KINDS)
-            if mount.kind in (MountKind.ELSEWHERE, MountKind.EXTERNAL) and is_new:
-                what = f"{mount.source} becomes the new volume {full_name}, without its present content"
-                cure = f"`freecloud volumes import {full_name} FOLDER` fills it"
-                self._report.note(mount.node.place, f"{what}; {cure}{share}")
-            elif mount.kind is MountKind.NEW_FOLDER and writes:
+            is_docker_default = mount.is_missing and writes
+            if is_new and mount.kind in _WITHOUT_CONTENT and not is_docker_default:
+                self._ask_to_start_empty(uses, full_name)
+            if mount.kind is MountKind.NEW_FOLDER and writes:
                 what = f"the folder {mount.source} is not shared with the container, which gets the volume {full_name}"
                 cure = "`freecloud volumes import` and `freecloud volumes export` copy files in and out"
-                self._report.note(mount.node.place, f"{what} instead; {cure}{share}")
+                share = f"on a node, `--share-folder {mount.source}` mounts the real folder"
+                self._report.note(mount.node.place, f"{what} instead; {cure}; {share}")
+
+    def _ask_to_start_empty(self, uses: list[Use], volume: str) -> None:
+        mount = uses[0][1]
+        key = EXTERNAL_PREFIX + mount.source if mount.kind is MountKind.EXTERNAL else mount.source
+        services = tuple(dict.fromkeys(user.name for user, _ in uses))
+        question = Question(key, services, mount.target, mount.node.place, volume)
+        choice = self._facts.folders.get(key)
+        if choice is FolderUse.EMPTY or (choice is FolderUse.IMPORT and mount.kind is MountKind.NEW_FOLDER):
+            self.emptied.append(question)
+        else:
+            self.questions.append(question)
 
 
 def project_of(manifest: Manifest) -> str:

@@ -136,6 +136,8 @@ class DeployRequest:
         self.store_secrets(dry_run=False)
         if options.refresh_packages:
             body["refresh_packages"] = True
+        if options.pull:
+            body["pull"] = True
         if uploaded or self._given.path or options.build:
             body |= commit_fields(folder, uploaded.files if uploaded else [])
         return body

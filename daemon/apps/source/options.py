@@ -27,6 +27,7 @@ class DeployOptions(NamedTuple):
     volumes: str = ""  # the value of that key, if the user has accepted the volumes that detection offers
     starts: str = ""  # a process to add to those that the main app has
     refresh_packages: bool = False
+    pull: bool = False
     env_files: Sequence[Path] = ()
     has_manifest_flag: bool = False
     is_quiet: bool = False  # report only warnings

@@ -51,7 +51,13 @@ async def accept_project(services: AppComponents, caller: Caller, deployment: Pr
 
 
 def _check_folders(request: ProjectRequest, checked: CheckedProject) -> None:
-    if (question := next(iter(checked.translation.questions), None)) is not None:
+    for question in checked.translation.questions:
+        if question.volume:
+            raise UsageError(
+                f"{question.place}: {question.folder} would become the new, empty volume {question.volume}",
+                hint="name it in the field 'folders', with the value empty or share, or import that volume first",
+                code="compose.folder",
+            )
         raise UsageError(
             f"{question.place}: cannot tell whether the folder {question.folder} holds data or code",
             hint="name it in the field 'folders', with the value import or ship",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.apps.compose.plan import Facts, FolderUse, PlannedApp, Translation
+from daemon.apps.compose.plan import Facts, FolderUse, PlannedApp, Question, Translation
 from daemon.apps.compose.translation import translate
 from daemon.apps.ports.publications import other_port_hint
 from daemon.apps.projects.archives import is_within
@@ -24,7 +24,7 @@ from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.container_limits import describe_limits
 from daemon.deploys.views.published import planned_ports
-from daemon.documents.projects import PlannedService, ProjectFolder, ProjectPlan
+from daemon.documents.projects import FolderChoice, PlannedService, ProjectFolder, ProjectPlan
 from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError, rebuild
@@ -225,10 +225,8 @@ def _service(checked: CheckedProject, service: str, exists: bool) -> PlannedServ
 
 def _folders(request: ProjectRequest, checked: CheckedProject) -> list[ProjectFolder]:
     """List the folders that need an answer, and those that this deploy imports."""
-    folders: list[ProjectFolder] = [
-        {"path": each.folder, "services": list(each.services), "choice": None, "needs_content": False}
-        for each in checked.translation.questions
-    ]
+    folders = [_asked_folder(each, None) for each in checked.translation.questions]
+    folders += [_asked_folder(each, "empty") for each in checked.translation.emptied]
     mounts = {service: _service(checked, service, False)["volumes"] for service in checked.apps}
     for each in (each for planned in checked.apps.values() for each in planned.imports):
         users = [service for service, volumes in mounts.items() if f"{each.app}/{each.volume}" in volumes]
@@ -238,3 +236,11 @@ def _folders(request: ProjectRequest, checked: CheckedProject) -> list[ProjectFo
         if users and use is FolderUse.SHIP:
             folders.append({"path": path, "services": users, "choice": "ship", "needs_content": False})
     return folders
+
+
+def _asked_folder(question: Question, choice: FolderChoice | None) -> ProjectFolder:
+    folder: ProjectFolder
+    folder = {"path": question.folder, "services": list(question.services), "choice": choice, "needs_content": False}
+    if question.volume:
+        folder["empty_volume"] = question.volume
+    return folder

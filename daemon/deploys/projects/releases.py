@@ -18,7 +18,7 @@ from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.plans import CheckedProject, about, check_project, left_out
 from daemon.deploys.projects.requests import ProjectRequest
-from daemon.deploys.steps.images import image_configs, prepare_images
+from daemon.deploys.steps.images import deployed_images, image_configs, prepare_images
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -119,7 +119,7 @@ class Preparation:
             raise about(planned, UsageError(f"{missing[0]} is not in the uploaded source"))
 
     async def _images(self, checked: CheckedProject) -> dict[str, tuple[Image, ...]]:
-        """Pull or build each distinct image once."""
+        """Pull or build each distinct image once. A service keeps the image that it has for its reference."""
         done: dict[Hashable, tuple[Image, ...]] = {}
         images = {}
         for service, planned in checked.apps.items():
@@ -128,6 +128,9 @@ class Preparation:
             reference = "" if given else manifest.container.image
             host = parse_reference(reference).host if reference else ""
             present = _present_images(self._services, manifest) if reference else ()
+            if present and not self._request.pull and not self._request.project.services[service].always_pulls:
+                images[service] = present
+                continue
             if (key := (image_key(manifest), *given)) not in done and not (present and host in self._outages):
                 try:
                     bundle = None if given or manifest.container.dockerfile is None else await self._build_source()
@@ -168,9 +171,9 @@ class Preparation:
 def _present_images(services: AppComponents, manifest: Manifest) -> tuple[Image, ...]:
     """Return the images that the same reference has given to this service, or else to another of its project."""
     members = all_projects(services.ledger.state).get(manifest.project, {})
-    for each in sorted(members.values(), key=lambda each: each.name != manifest.name):
-        if each.container is not None and image_key(each) == image_key(manifest):
-            return each.container.images
+    for app in sorted(members, key=lambda app: app != manifest.name):
+        if images := deployed_images(services, app, manifest):
+            return images
     return ()
 
 

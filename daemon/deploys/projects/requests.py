@@ -45,6 +45,7 @@ class ProjectDeployment:
     checks_pages: bool = True
     without: Sequence[str] = ()
     host_paths: Mapping[str, str] = field(default_factory=dict)
+    pull: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +63,7 @@ class ProjectRequest:
     folder_ids: tuple[str, ...]  # those that the project's folder may have; a new release records the first
     checks_pages: bool = True
     host_paths: Mapping[str, str] = field(default_factory=dict)  # see `Facts`
+    pull: bool = False  # ask the registries, although the services have images for their references
 
 
 async def load_request(services: AppComponents, wanted: ProjectDeployment) -> ProjectRequest:
@@ -109,4 +111,5 @@ async def load_request(services: AppComponents, wanted: ProjectDeployment) -> Pr
         wanted.folder_ids,
         wanted.checks_pages,
         host_paths=wanted.host_paths,
+        pull=wanted.pull,
     )

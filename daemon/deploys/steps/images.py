@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.records import Release
+from consensus.ledger.records import Release, ReleaseState
 from daemon.apps.images.messages import PREPARE, PrepareImage
 from daemon.apps.images.preparing import FETCH_S, PREPARE_S
 from daemon.apps.images.retention import RELEASES_KEPT, images_of, kept_images
@@ -23,6 +23,7 @@ from mesh.errors import MissingError, OutcomeUnknown, RefusedError, UnavailableE
 from scheduler.images.config import ImageConfig
 from scheduler.images.index import WRONG_ARCHITECTURE, wrong_architecture
 from scheduler.images.manifest import short
+from scheduler.images.reference import parse_reference
 from scheduler.manifest.container_spec import Container, Image
 from scheduler.manifest.image_volumes import with_declared
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
@@ -130,6 +131,35 @@ async def prepare_images(
         lines.append(f"there is no image for {architecture}, so the app cannot run on {names}")
     await emit(deploy_line(manifest.name, None, "the image is ready", output=lines if announce else ()))
     return tuple(images)
+
+
+def deployed_images(services: AppComponents, app: str, manifest: Manifest) -> tuple[Image, ...]:
+    """Return the images that an app runs for the manifest's reference, if a node that may run the manifest can use one.
+
+    An app that has never worked has none, so that a repaired image under the same tag is found.
+    """
+    state, container = services.ledger.state, manifest.container
+    record = state.apps.get(app)
+    if record is None or container is None or not container.image:
+        return ()
+    if record.state is ReleaseState.FAILED and not record.previous_stable:
+        return ()
+    before = decode_manifest(state.releases[app, record.current].manifest).container
+    if before is None or not before.image or parse_reference(before.image) != parse_reference(container.image):
+        return ()
+    view = look(trio.current_time(), state, services.views.view())
+    usable = {node.architecture for node in eligible_nodes(view, services.identity.node_id, manifest)}
+    images = tuple(image for image in before.images if container.architecture in ("", image.architecture))
+    return images if any(image.architecture in usable for image in images) else ()
+
+
+async def keep_images(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine]) -> list[str]:
+    """Return the digests that an app with volumes keeps, because a newer program may convert its data for good."""
+    images = deployed_images(services, manifest.name, manifest) if manifest.volume_app else ()
+    if images and manifest.container is not None:
+        text = f"keeping the deployed image of {manifest.container.image}, because the app has volumes"
+        await emit(deploy_line(manifest.name, None, "the image is ready", output=[f"{text}; --pull updates it"]))
+    return [image.digest for image in images]
 
 
 async def image_configs(services: AppComponents, images: Sequence[Image]) -> list[ImageConfig]:

@@ -21,6 +21,8 @@ export interface DeployOptions extends ReleaseOptions {
   name?: string;
   /** Stored as the app's own secrets, from this release on. */
   secrets?: Record<string, string>;
+  /** Take the image that the tag names now. Without it, an app with volumes keeps its image. */
+  pull?: boolean;
   /** A process type of the Procfile other than `web`. */
   process?: string;
   /** Build this Dockerfile, for a project without app.yaml. */
@@ -84,8 +86,8 @@ export async function checkSameProject(node: Detector, name: string, ids: string
 }
 
 export function deployGit(mesh: Mesh, { git, ...place }: GitSource, options: DeployOptions): Promise<DeployLine> {
-  const { name, secrets, process, dockerfile, detachData } = options;
-  const body = { url: git, ...place, name, secrets, process, dockerfile, detach_data: detachData };
+  const { name, secrets, process, dockerfile, pull, detachData } = options;
+  const body = { url: git, ...place, name, secrets, process, dockerfile, pull, detach_data: detachData };
   return rollout(mesh, "/v1/git/deploys", body, options);
 }
 
@@ -134,7 +136,7 @@ export async function release(mesh: Mesh, prepared: Prepared, options: DeployOpt
     const bundle = (await upload?.json<Bundle>())?.bundle;
     mayMove = hadNoEffect;
     await storeSecrets(send, false);
-    const body = { manifest, bundle, ...prepared.fields, detach_data: options.detachData };
+    const body = { manifest, bundle, ...prepared.fields, pull: options.pull, detach_data: options.detachData };
     progress = await send({ ...call, headers: CANCEL_ON_ABORT, body });
     return outcomeOf(progress, options);
   };

@@ -77,8 +77,29 @@ def test_each_kind_of_mount_becomes_a_volume_or_files() -> None:
     assert len(set(volumes.values())) == 7 and sorted(volumes) == [f"/{n}" for n in range(1, 8)]
     container = mesh.apps["blog-a"].container
     assert container is not None and container.files == (("/10", "app.conf"), ("/8", "site"), ("/9", "app.conf"))
-    assert sum("without its present content" in notice for notice in mesh.last.notices) == 3
-    assert (mesh.last.questions, mesh.last.data_folders) == ((), ("empty", "missing"))
+    assert [each.folder for each in mesh.last.questions] == ["empty", "/srv/x", "../x", "~/x"]
+    assert mesh.last.data_folders == ("empty", "missing")
+
+
+@pytest.mark.parametrize(
+    ("mount", "key"),
+    [("/srv/x:/x", "/srv/x"), ("./empty:/x", "empty"), ("./dist:/x:ro", "dist"), ("one:/x", "volume:media")],
+)
+def test_a_mount_that_may_have_content_starts_empty_only_after_an_answer(mount: str, key: str) -> None:
+    mesh, services, named = Mesh(), {"a": mount}, {"one": {"external": True, "name": "media"}}
+    (question,) = mesh.plan(services, named).questions
+    assert question.folder == key
+    volume = mesh.deploy(services, named, {key: FolderUse.EMPTY})["a"]["/x"]
+    assert (mesh.last.questions, mesh.last.emptied, question.volume) == ((), (question,), volume)
+    volumes, mesh.volumes = mesh.volumes, {}  # the service has not started yet
+    assert not mesh.plan(services, named).questions
+    mesh.volumes, mesh.apps = volumes, {}  # the volume was imported, or the project was removed
+    assert not mesh.plan(services, named).questions
+
+
+def test_the_answer_to_start_empty_does_not_ship_or_drop_a_folder_with_content() -> None:
+    (question,) = Mesh().plan({"a": "./site:/x"}, NAMED, {"site": FolderUse.EMPTY}).questions
+    assert (question.folder, question.volume) == ("site", "")
 
 
 def test_a_group_has_one_owner_and_the_others_mount_its_volumes() -> None:

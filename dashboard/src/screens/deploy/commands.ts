@@ -68,14 +68,18 @@ function sourceFlags({ wish }: Draft, { existing }: Review): string[] {
 
 /** Return the command for a compose project. It takes the variables from the shell's environment. */
 export function composeCommand(project: Project, options: ComposeOptions): string {
-  const { name, folders, prune } = options;
+  const { name, folders, prune, pull } = options;
   return command(
     "deploy",
     "--compose",
     ...filesOf(project, options),
     ...(name ? ["--name", name] : []),
     ...profilesOf(options).flatMap((profile) => ["--profile", profile]),
-    ...Object.entries(folders).flatMap(([path, choice]) => [`--${choice}-folder`, path]),
+    ...Object.entries(folders).flatMap(([path, choice]) => [
+      choice === "empty" ? "--start-empty" : `--${choice}-folder`,
+      path,
+    ]),
     prune && "--prune",
+    pull && "--pull",
   );
 }

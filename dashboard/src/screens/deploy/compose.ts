@@ -82,7 +82,7 @@ export function filesOf(project: Project, { file }: ComposeOptions): string[] {
 }
 
 export async function planCompose(project: Project, options: ComposeOptions, signal: AbortSignal): Promise<Compose> {
-  const { name, folders, prune, includeEnvFiles } = options;
+  const { name, folders, prune, pull, includeEnvFiles } = options;
   const request = {
     ...(await describeFolder(project.root, options.file, options.variables)),
     folder: project.root.name,
@@ -94,6 +94,7 @@ export async function planCompose(project: Project, options: ComposeOptions, sig
     variables: Object.fromEntries(parseEnv(options.variables, "Variables").values),
     folders,
     prune,
+    pull,
   } as unknown as ProjectRequest;
   const plan: ProjectPlan = await node.planProject(request);
   const manifests = plan.services.map((service) => readManifest(service.manifest));

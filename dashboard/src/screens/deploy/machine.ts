@@ -44,6 +44,7 @@ export interface ComposeOptions {
   /** "import" or "ship", by the folder's path. */
   folders: Record<string, string>;
   prune: boolean;
+  pull?: boolean;
   includeEnvFiles: boolean;
 }
 

@@ -14,7 +14,7 @@ import { Button } from "@/components/ui/button";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
 import { AppLink, ProjectLink, useAppUrls } from "@/screens/apps/parts";
-import type { PlannedService, ServiceResult } from "@sdk/schema";
+import type { PlannedService, ProjectFolder, ServiceResult } from "@sdk/schema";
 
 import { composeCommand } from "../commands";
 import { canStart, type Compose, type ComposeOptions } from "../machine";
@@ -77,18 +77,21 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
                   <Planned key={service.app} service={service} />
                 ))}
               </ul>
-              {plan.folders.map(({ path, services, choice }) => (
-                <Field key={path} label={`What does ${path} hold?`} hint={`${services.join(", ")} can write to it.`}>
-                  <Select
-                    value={choice ?? ""}
-                    onChange={(event) => answer({ folders: { ...options.folders, [path]: event.target.value } })}
-                  >
-                    <option value="" disabled />
-                    <option value="import">Data: import it into a volume once</option>
-                    <option value="ship">Code: send it with each deploy, and discard writes</option>
-                  </Select>
-                </Field>
+              {plan.folders.map((folder) => (
+                <FolderQuestion
+                  key={folder.path}
+                  folder={folder}
+                  onAnswer={(choice) => answer({ folders: { ...options.folders, [folder.path]: choice } })}
+                />
               ))}
+              {plan.services.some((service) => service.exists) && (
+                <Checkbox
+                  label="Pull newer images"
+                  hint="Otherwise each service keeps its image, even if the tag has moved."
+                  checked={!!options.pull}
+                  onChange={(event) => answer({ pull: event.target.checked })}
+                />
+              )}
               {plan.orphans.length > 0 && (
                 <Checkbox
                   label={`Remove ${plan.orphans.join(", ")}`}
@@ -130,6 +133,30 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
         )}
       </StepFooter>
     </form>
+  );
+}
+
+function FolderQuestion({ folder, onAnswer }: { folder: ProjectFolder; onAnswer: (choice: string) => void }) {
+  const { path, choice, empty_volume: volume } = folder;
+  const services = folder.services.join(", ");
+  const label = volume ? `Start without the content of ${path}?` : `What does ${path} hold?`;
+  const hint = volume
+    ? `${services} would get the new volume ${volume}. To keep the content, import that volume first.`
+    : `${services} can write to it.`;
+  return (
+    <Field label={label} hint={hint}>
+      <Select value={choice ?? ""} onChange={(event) => onAnswer(event.target.value)}>
+        <option value="" disabled />
+        {volume ? (
+          <option value="empty">Start with an empty volume</option>
+        ) : (
+          <>
+            <option value="import">Data: import it into a volume once</option>
+            <option value="ship">Code: send it with each deploy, and discard writes</option>
+          </>
+        )}
+      </Select>
+    </Field>
   );
 }
 

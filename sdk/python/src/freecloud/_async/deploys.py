@@ -77,7 +77,7 @@ class AsyncDeploy:
     secrets: Mapping[str, str]
     on_progress: Progress | None
     process: str | None
-    detach_data: bool = False
+    flags: dict[str, Any]  # further fields of the request
 
     async def image(self, image: str, port: int | None) -> DeployLine:
         found = await self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -95,7 +95,7 @@ class AsyncDeploy:
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
         await self.session.post("/v1/apps/plan", body, repeatable=True)
         await self._store_secrets(found["name"], text)
-        return await roll_out(self.session, "/v1/apps", body | consent(self.detach_data), self.on_progress)
+        return await roll_out(self.session, "/v1/apps", body | self.flags, self.on_progress)
 
     async def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -126,7 +126,7 @@ class AsyncDeploy:
     async def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
         upload = Request("POST", "/v1/bundles", content=content, repeatable=True, timeout=UPLOAD_S)
-        body = body | consent(self.detach_data)
+        body = body | self.flags
         attempts_left = len(self.session.addresses)
         while True:
             node = None

@@ -58,6 +58,7 @@ class Apps:
         ref: str | None = None,
         path: str | None = None,
         follow: bool = False,
+        pull: bool = False,
         detach_data: bool = False,
         on_progress: Progress | None = None,
     ) -> DeployLine:
@@ -74,6 +75,7 @@ class Apps:
             ref: With a URL, the branch, tag or commit.
             path: With a URL, the app's folder or manifest in the repository.
             follow: With a URL, also deploy each new commit.
+            pull: Take the image that the tag names now. Without it, an app with volumes keeps its image.
             detach_data: Go ahead even if the app loses the use of a volume, a database or a bucket.
 
         Raises:
@@ -85,17 +87,18 @@ class Apps:
             raise UsageError("a deploy needs either a source or an image")
         if (port is not None and image is None) or ((dockerfile or process) and image):
             raise UsageError("`port` needs an image, and `dockerfile` and `process` need a source")
+        flags = consent(detach_data) | ({"pull": True} if pull else {})
         if _is_git_url(source):
             body = {"url": source, "ref": ref, "path": path, "name": name, "dockerfile": dockerfile, "follow": follow}
             return roll_out(
                 self._session,
                 "/v1/git/deploys",
-                body | {"process": process, "secrets": dict(secrets or {})} | consent(detach_data),
+                body | {"process": process, "secrets": dict(secrets or {})} | flags,
                 on_progress,
             )
         if ref or path or follow:
             raise UsageError("`ref`, `path` and `follow` need the URL of a Git repository")
-        deploy = Deploy(self._session, name, secrets or {}, on_progress, process, detach_data)
+        deploy = Deploy(self._session, name, secrets or {}, on_progress, process, flags)
         return deploy.image(image or "", port) if source is None else deploy.folder(Path(source), dockerfile)
 
     def settings(self, name: str) -> builtins.list[Setting]:

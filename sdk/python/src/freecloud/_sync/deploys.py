@@ -78,7 +78,7 @@ class Deploy:
     secrets: Mapping[str, str]
     on_progress: Progress | None
     process: str | None
-    detach_data: bool = False
+    flags: dict[str, Any]  # further fields of the request
 
     def image(self, image: str, port: int | None) -> DeployLine:
         found = self._detect({"folder": "", "files": [], "image": image, "name": self.name})
@@ -96,7 +96,7 @@ class Deploy:
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
         self.session.post("/v1/apps/plan", body, repeatable=True)
         self._store_secrets(found["name"], text)
-        return roll_out(self.session, "/v1/apps", body | consent(self.detach_data), self.on_progress)
+        return roll_out(self.session, "/v1/apps", body | self.flags, self.on_progress)
 
     def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -127,7 +127,7 @@ class Deploy:
     def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
         upload = Request("POST", "/v1/bundles", content=content, repeatable=True, timeout=UPLOAD_S)
-        body = body | consent(self.detach_data)
+        body = body | self.flags
         attempts_left = len(self.session.addresses)
         while True:
             node = None

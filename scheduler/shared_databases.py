@@ -54,7 +54,7 @@ def check_shared_database(state: LedgerState, manifest: Manifest) -> None:
         raise MissingError(what, why=f"app {name!r} not found", hint=hint)
     shared = decode_manifest(state.releases[name, owner.current].manifest)
     if shared.engine:
-        hint = f"set `database: {{engine: {shared.engine}}}` in app.yaml"
+        hint = f"set `database: {{engine: {shared.engine}}}` and `shares_data_with: [{name}]` in app.yaml"
         raise MissingError(what, why=f"{name} uses the attached database {shared.engine}", hint=hint)
     used = shared.database_app
     if used not in ("", name):
@@ -144,7 +144,7 @@ def databases_in_use(state: LedgerState, app: str) -> set[str]:
     """Return the databases that an app's replicas may have in DATABASE_URL."""
     running = {(app, each.release) for each in state.assignments.values() if each.app == app} & state.releases.keys()
     manifests = [decode_manifest(state.releases[key].manifest) for key in running]
-    manifests += _in_use(state, state.apps[app]) if app in state.apps else []
+    manifests += manifests_in_use(state, state.apps[app]) if app in state.apps else []
     return {database_name(state, manifest) for manifest in manifests} - {""}
 
 
@@ -156,7 +156,7 @@ def apps_on_database(state: LedgerState, name: str) -> list[str]:
 def scratch_limits(state: LedgerState) -> dict[str, int]:
     """Return the number of scratch databases that each managed database may have, unless it is 0."""
     limits: dict[str, int] = {}
-    for manifest in (manifest for app in state.apps.values() for manifest in _in_use(state, app)):
+    for manifest in (manifest for app in state.apps.values() for manifest in manifests_in_use(state, app)):
         if manifest.scratch_databases and (name := database_name(state, manifest)) in state.postgres.databases:
             limits[name] = max(manifest.scratch_databases, limits.get(name, 0))
     return limits
@@ -165,14 +165,14 @@ def scratch_limits(state: LedgerState) -> dict[str, int]:
 def apps_on_engine(state: LedgerState, engine: str) -> list[str]:
     """List the apps whose DATABASE_URL names this attached database."""
     apps = sorted(state.apps.items())
-    return [name for name, app in apps if any(manifest.engine == engine for manifest in _in_use(state, app))]
+    return [name for name, app in apps if any(manifest.engine == engine for manifest in manifests_in_use(state, app))]
 
 
 def _uses(state: LedgerState, app: App, owner: str) -> bool:
-    return any(manifest.database_app == owner for manifest in _in_use(state, app))
+    return any(manifest.database_app == owner for manifest in manifests_in_use(state, app))
 
 
-def _in_use(state: LedgerState, app: App) -> list[Manifest]:
+def manifests_in_use(state: LedgerState, app: App) -> list[Manifest]:
     """List the current release and, until that is stable, the one that still serves."""
     numbers = (app.current,) if app.state is ReleaseState.STABLE else (app.current, app.previous_stable)
     releases = (state.releases.get((app.name, number)) for number in numbers)

@@ -26,7 +26,7 @@ SECTIONS = (
 
 LISTS = (
     "secrets", "generated_secrets", "domains", "packages", "cron", "uses", "publish", "extensions", "tmpfs", "cap_drop",
-    "cap_add", "http.allow", "also_install", "networks",
+    "cap_add", "http.allow", "also_install", "networks", "shares_data_with",
 )  # fmt: skip
 MAPPINGS = (
     "database", "volumes", "dockerfile", "files", "secret_files", "mounts", "extra_hosts", "processes", "folders",

@@ -380,6 +380,7 @@ class Manifest:
     folders: tuple[HostFolder, ...] = added(30, ())  # sorted by path
     node: str = added(30, "")  # the name of the only node that may run it; a deploy sets it for an app with `folders`
     discards_files: bool = added(31, False)  # `volumes: {}`: the files that the app writes need not be kept
+    shares_data_with: tuple[str, ...] = added(31, ())  # apps or projects whose bucket or database it may use too
 
     @property
     def project(self) -> str:

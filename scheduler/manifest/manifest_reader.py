@@ -67,7 +67,7 @@ KEYS = (
     "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop", "packages", "versions", "sticky",
     "http", "generated_secrets", "volumes", "port", "uses", "publish", "extensions", "url_variable", "listen",
     "also_install", "raise_versions", "processes", *SERVERS, "server_variables",
-    "folders", "node", *container.SOURCES, *container.KEYS,
+    "folders", "node", "shares_data_with", *container.SOURCES, *container.KEYS,
 )  # fmt: skip
 
 _NAME = re.compile(APP_NAME)
@@ -145,6 +145,7 @@ def manifest_of(tree: Node) -> Manifest:
         also_install=read_also_install(top),
         raises_versions=top.flag("raise_versions", False),
         generated_secrets=_generated_secrets(top, env),
+        shares_data_with=_shares_data_with(top),
     )
     if runtime == CONTAINER:
         manifest = container.with_container(top, manifest, health)
@@ -208,6 +209,19 @@ def _with_bucket(top: Section, manifest: Manifest) -> Manifest:
         names = ", ".join(taken)
         raise mistake(node, f"`bucket` sets {names}", hint=f"remove {names} from env and secrets, or remove `bucket`")
     return replace(manifest, secrets=(*manifest.secrets, bucket_secret(manifest.name, node.text)))
+
+
+def _shares_data_with(top: Section) -> tuple[str, ...]:
+    if not top.has("shares_data_with"):
+        return ()
+    names = set()
+    for item in items_of(top.node_of("shares_data_with"), "shares_data_with", 100):
+        name = text_of(item, "shares_data_with")
+        if not _NAME.fullmatch(name):
+            hint = "for example, `shares_data_with: [shop]`"
+            raise mistake(item, "shares_data_with must list names of apps", why=f"got {describe(item)}", hint=hint)
+        names.add(name)
+    return tuple(sorted(names))
 
 
 def _with_autoscale(top: Section, manifest: Manifest) -> Manifest:

@@ -123,6 +123,7 @@ def _attached(manifest: Manifest) -> dict[str, str]:
         "database": f"{{engine: {engine}{options}}}" if engine else database,
         "extensions": ", ".join(manifest.extensions),
         "bucket": manifest.bucket,
+        "shares_data_with": ", ".join(manifest.shares_data_with),
         "volumes": f"{{{', '.join(map(_volume, manifest.volumes))}}}" if manifest.volumes else "",
         "folders": _mapping({each.path: str(each) for each in manifest.folders}),
         "port": "" if network.port == DEFAULT_PORT else str(network.port),

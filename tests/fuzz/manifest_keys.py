@@ -13,6 +13,7 @@ EXAMPLES = (
     PROCESS + b"folders: {media: /srv/media:ro}\nnode: n1\nresources: {memory: 1Gi, memory_reserved: auto}\n",
     PROCESS + b"http: {allow: [inside, 203.0.113.0/24], password: A, keep_path: true}\ndomains: ['*.a.example/b']\n",
     PROCESS + b"database: {engine: postgres, extensions: [vector], locale: en-US}\nraise_versions: true\n",
+    *(PROCESS + b"bucket: media\nshares_data_with: [%b]\n" % each for each in (b"shop", b"'?'")),
     PROCESS + b"install: package.json\nalso_install: [client/package.json]\nkind: auto\n",
     CONTAINER + b"port: 80\npublish: {'[2001:db8::1]:53/udp': 53, '127.0.0.1:5432': 5432}\nfolders: {/a: /srv/a}\n",
     CONTAINER + b"port: 80\nnetworks: {proxy: [a, b]}\n",

@@ -13,6 +13,7 @@ from daemon.deploys.steps.domains import check_domains
 from daemon.web.auth import Principal
 from mesh.errors import ConflictError, ManifestError, UsageError
 from scheduler.manifest.manifest import Manifest
+from scheduler.shared_data import check_shared_data, sharing_notices
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -49,6 +50,7 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
         from daemon.files.s3.apps import check_bucket
 
         await check_bucket(services, services.scheduler, principal, draft.manifest)
+    check_shared_data(services.ledger.state, draft.manifest)
 
 
 def _check_stays_process(services: AppComponents, manifest: Manifest) -> None:
@@ -75,7 +77,8 @@ def require_mounts(services: AppComponents, draft: Draft) -> None:
 
 
 def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
-    """Say what a release would do to the app's existing volumes."""
-    if not {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
-        return []
-    return release_notices(current_view(services), draft.manifest)
+    """Say what a release would do to the app's existing volumes, and which data it would begin to share."""
+    notices = sharing_notices(services.ledger.state, draft.manifest)
+    if {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
+        notices += release_notices(current_view(services), draft.manifest)
+    return notices

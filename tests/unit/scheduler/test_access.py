@@ -85,14 +85,14 @@ def test_every_field_of_a_manifest_has_been_classified():
     compared = "secrets untrusted kind domains public hosted volumes network wants_postgres extensions container"
     compared += " mounts loopback_ports project scratch_databases guard listening processes servers"
     compared += " networks is_internal udp_ports port_hosts folders node"
-    by_the_api = "name image dockerfile images installation main_app"
+    by_the_api = "name image dockerfile images installation main_app shares_data_with"
     harmless = """server_variables
         command source runtime install env replicas resources health constraints spread rollout restart
         also_install raises_versions
         exclusive build root spa release_command cron replicas_set deadline_set autoscale stop packages http
         generated_secrets stored origin commit entrypoint user workdir files secret_files tmpfs read_only init cap_drop
         cap_add shm_bytes architecture hostname extra_hosts health_command health_start_s named docker_defaults ulimits
-        may_complete url_variable locale keeps_path"""
+        may_complete url_variable locale keeps_path discards_files"""
     names = {field.name for kind in (Manifest, Container) for field in fields(kind)}
     assert names == {*compared.split(), *by_the_api.split(), *harmless.split()}, "add the new field to `access_of`?"
 

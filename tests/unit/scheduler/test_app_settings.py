@@ -65,6 +65,7 @@ OTHERS = (
     WEB + "database: {engine: postgres, extensions: [vector, uuid-ossp]}\n",
     WEB + "database: {engine: postgres, locale: en_US.UTF-8, extensions: [vector]}\n",
     WEB + "database: {engine: postgres, locale: no}\n",
+    WEB + "shares_data_with: [blog, shop]",
     WEB + "also_install: [a/package.json, b/bun.lock]\nraise_versions: true\nroot: a/dist\nspa: true\n",
     WEB + "database: {engine: postgres, scratch_databases: 4}\n",
     WEB + "database: {engine: postgres, extensions: [vector]}\nextensions: [bloom]\n",

@@ -32,7 +32,6 @@ from daemon.apps.source.manifest_file import (
     why_no_folder,
 )
 from daemon.apps.source.options import DeployOptions
-from daemon.base.reporting import LineReporter
 from daemon.client import Client
 from mesh.errors import FreecloudError, ManifestError, UsageError
 from mesh.text_files import read_text
@@ -81,7 +80,6 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         "--no-build", action="store_true", help="with --provider: publish the existing build output without building"
     )
     add_token_flags(parser)
-    parser.set_defaults(volumes="")
     common(parser, run, "freecloud deploy --env-file .env")
 
 
@@ -140,7 +138,6 @@ def deploy_options(options: argparse.Namespace) -> DeployOptions:
         detect=options.detect,
         folders=mounted_folders(options.mount),
         servers=[key for key in SERVER_FLAGS if getattr(options, key)],
-        volumes=options.volumes,
         refresh_packages=options.refresh_packages,
         pull=options.pull,
         env_files=[Path(name) for name in options.env_file or ()],
@@ -198,28 +195,7 @@ def _manifest_text(
             output.note(f"no app.yaml; using {given.folder / first_file(given.folder, COMPOSE_FILES)}")
         return None
     _ask_for_servers(options, text)
-    if volumes := _ask_for_volumes(options, client, text):  # a migration may now have to run elsewhere
-        options.volumes = volumes
-        return detected_manifest(
-            deploy_options(options), client, given.folder, given.values, LineReporter(lambda _: None)
-        )
     return text
-
-
-def _ask_for_volumes(options: argparse.Namespace, client: Client, text: str) -> str:
-    """Ask on a terminal whether a new app gets the volumes that detection has offered. Return them, or ""."""
-    from cli.project.variable_questions import can_ask
-    from cli.providers import prompts
-    from daemon.apps.detection.config_files import parse_yaml
-    from daemon.apps.detection.volume_advice import VOLUMES_OFFER
-    from daemon.apps.source.deployed_app import find_app
-
-    offer = next((line.removeprefix(VOLUMES_OFFER) for line in text.split("\n") if line.startswith(VOLUMES_OFFER)), "")
-    if not offer or options.json or options.plan or options.process or not can_ask():
-        return ""
-    if find_app(client, str(parse_yaml(text, "app.yaml")["name"])) is not None:
-        return ""
-    return offer if prompts.confirm(f"Keep the app's files in the volumes {offer}?", default=True) else ""
 
 
 def _ask_for_servers(options: argparse.Namespace, text: str) -> None:
@@ -263,7 +239,7 @@ def _prepare_app(
         _check_archives(options, given.path, request, archives)
     request.check(None if options.plan or options.json else questions.ask)
     if options.plan:
-        _plan(options, client, request)
+        _plan(options, request)
         return None
     request.validate()
     return request.upload(_upload_images(options, client, request, archives))
@@ -367,8 +343,8 @@ def _placed(error: FreecloudError, text: str, path: Path | None) -> FreecloudErr
     return placed(error, text, path)
 
 
-def _plan(options: argparse.Namespace, client: Client, request: DeployRequest) -> None:
-    plan: Plan = client.post("/v1/apps/plan", request.texts)
+def _plan(options: argparse.Namespace, request: DeployRequest) -> None:
+    plan: Plan = request.plan()
     request.store_secrets(dry_run=True)
     if options.json:
         output.result(plan)
@@ -377,6 +353,8 @@ def _plan(options: argparse.Namespace, client: Client, request: DeployRequest) -
         output.sentence(step["text"], mark=step["sign"])
     for reason in plan["reasons"]:
         output.note(f"  {reason}")
+    for warning in plan.get("warnings", ()):
+        output.warn(warning)
     warn_of_detached(plan.get("detached", ()))
     if ports := plan.get("ports"):
         output.note(f"ports: {', '.join(map(show_planned, ports))}")

@@ -12,6 +12,7 @@ from daemon.web.validation import (
     parse,
 )
 from mesh.errors import ExhaustedError, UsageError
+from scheduler.bundles.archive import ENTRIES_MAX
 
 
 async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) -> dict[str, Any]:
@@ -49,3 +50,10 @@ def check_query(request: Request, schema: dict[str, Any]) -> None:
             raise UsageError(f"unknown query parameter {name!r}", why=why)
         if known[name]["type"] == "boolean" and text not in (*YES, *NO):
             raise UsageError(f"parameter {name!r} must be 1 or 0, not {text!r}")
+
+
+def listed_paths(listing: str) -> list[str]:
+    """Split the NUL-separated paths of a project that has more files than an array in a request may hold."""
+    if listing.count("\0") >= ENTRIES_MAX:
+        raise ExhaustedError("field 'listing' has too many paths", why=f"the limit is {ENTRIES_MAX}", code="limit.body")
+    return [path for path in listing.split("\0") if path]

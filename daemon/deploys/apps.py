@@ -109,6 +109,10 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
     if deployment.images:
         for digest in deployment.images:
             check_digest(digest)
+    if deployment.bundle is not None:
+        from daemon.deploys.steps.local_data import with_volumes_of_bundle
+
+        draft = await with_volumes_of_bundle(services, draft, deployment.bundle)
     await check_draft(services, caller.principal, draft)
     if caller.principal.app:
         from daemon.deploys.steps.app_limits import check_images

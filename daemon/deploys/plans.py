@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
+from dataclasses import field, replace
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -15,9 +17,22 @@ from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
 from daemon.web.auth import Principal
+from mesh.dataclass import dataclass
 from scheduler.detached_data import detached_data
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.servers import SERVERS
+
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """What a client shows of the source that it would upload, so that the plan has the volumes for its data."""
+
+    paths: Sequence[str]
+    texts: Mapping[str, str]  # of the files that earlier plans wanted
+    secrets: Mapping[str, str] = field(repr=False)  # the app's own, which the deploy would store
 
 
 async def plan_deploy(
@@ -26,6 +41,7 @@ async def plan_deploy(
     file: AppYaml,
     unedited: AppYaml | None = None,
     dockerfile_text: str | None = None,
+    source: Source | None = None,
 ) -> Plan:
     """Describe what a deploy of this manifest would do, or refuse it as the deploy would."""
     deployment = with_main_app(services, principal, Deployment(file, unedited=unedited))
@@ -34,6 +50,25 @@ async def plan_deploy(
     deadline = change_deadline(services)
     barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
     draft = await services.scheduler.draft(file, unedited, deadline=barrier)
+    kept: list[Step] = []
+    warnings: list[str] = []
+    if source is not None:
+        from daemon.apps.detection.project import Project, TextsNeeded
+        from daemon.deploys.steps.local_data import volumes_of_source
+
+        try:
+            found = await volumes_of_source(services, draft, Project(source.paths, source.texts), source.secrets)
+        except TextsNeeded as needed:
+            return {"steps": [], "reasons": [], "changes": [], "detached": [], "wanted": needed.paths}
+        draft, warnings = replace(draft, manifest=found.manifest), found.warnings
+        kept = [{"sign": "+", "text": text} for text in found.changes]
+    preview = await _describe(services, principal, replace(draft, joining=deployment.joining), dockerfile_text)
+    preview["steps"] += kept
+    preview["warnings"] = warnings
+    return preview
+
+
+async def _describe(services: AppComponents, principal: Principal, draft: Draft, dockerfile_text: str | None) -> Plan:
     await check_draft(services, principal, draft)
     changes = change_documents(services.ledger.state, draft.base, draft.manifest, principal)
     steps: list[Step] = []
@@ -56,14 +91,13 @@ async def plan_deploy(
     if draft.manifest.processes or process_apps(services.ledger.state, draft.manifest.name):
         from daemon.deploys.processes.checks import plan_processes
 
-        detached += await plan_processes(
-            services, principal, replace(draft, joining=deployment.joining), steps, notices
-        )
+        detached += await plan_processes(services, principal, draft, steps, notices)
     preview: Plan = {
         "steps": steps,
         "reasons": [*notices, *volume_notices(services, draft), *plan.reasons],
         "changes": changes,
         "detached": detached,
+        "volumes": [{"name": each.name, "kind": each.kind, "path": each.path} for each in draft.manifest.volumes],
     }
     if (container := draft.manifest.container) is not None:
         from daemon.deploys.views.container_inputs import container_inputs

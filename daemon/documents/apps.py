@@ -326,6 +326,7 @@ class App(AppSummary):
     sites: list[Site]  # Its sites at providers
     published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
     volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has none
+    discards_files: NotRequired[bool]  # Present if it has `volumes: {}`, so that the files that it writes may go
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: list[Setting]  # Settings of the current release, with defaults
     removed_settings: list[str]  # Keys that `apps unset` removed, or that `apps set` left empty
@@ -397,6 +398,14 @@ class ContainerInputs(TypedDict):
     sources: NotRequired[list[str]]  # Patterns within the context that its steps read, if `dockerfile_text` was sent
 
 
+class PlannedVolume(TypedDict):
+    """A volume that a release would have."""
+
+    name: str  # Name of the volume
+    kind: str  # `path`, `file` or `writes`, as in app.yaml
+    path: str  # Its path in the app's folder or container
+
+
 class Plan(TypedDict):
     """A preview of a deploy."""
 
@@ -404,6 +413,9 @@ class Plan(TypedDict):
     reasons: list[str]  # Reasons for the plan, one sentence each
     changes: list[SettingChange]  # Settings that change, which are also steps
     detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
+    volumes: NotRequired[list[PlannedVolume]]  # With `listing`, also those that the deploy adds for the source's data
+    warnings: NotRequired[list[str]]  # About data in the source that no volume can keep
+    wanted: NotRequired[list[str]]  # Files to add to `texts`; if present, the rest is empty and the request is repeated
     container: NotRequired[ContainerInputs]  # Present if the release is a container
     limits: NotRequired[list[str]]  # A container's limits, one phrase each, with the responding node's settings
     ports: NotRequired[list[PlannedPort]]  # A container's published ports; `app_port` is 0 if its image decides

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -87,6 +87,19 @@ def inspect(archive: IO[bytes], limits: Limits = LIMITS, *, folders: bool = Fals
         return frozenset(reader.read(archive) | reader.folders if folders else reader.read(archive))
 
 
+def skim(
+    archive: IO[bytes], bytes_of: Callable[[str, int], int], limits: Limits = LIMITS
+) -> tuple[frozenset[str], dict[str, bytes]]:
+    """Return the paths of all files, and the beginnings of some. It raises what `inspect` would.
+
+    Args:
+        bytes_of: Takes a file's path and size, and returns how much of it to read; 0 leaves it out.
+    """
+    with _told():
+        skimmer = _Skimmer(os.fstat(archive.fileno()).st_size, limits, bytes_of)
+        return frozenset(skimmer.read(archive)), skimmer.contents
+
+
 @contextlib.contextmanager
 def _told() -> Iterator[None]:
     """What the libraries raise, as errors of ours."""
@@ -159,6 +172,23 @@ class _Reader:
                     code="limit.archive-ratio",
                 )
             yield piece
+
+
+class _Skimmer(_Reader):
+    """Validates an archive like `_Reader`, and also keeps the beginnings of some files."""
+
+    def __init__(self, packed: int, limits: Limits, bytes_of: Callable[[str, int], int]) -> None:
+        super().__init__(packed, limits)
+        self._bytes_of = bytes_of
+        self.contents: dict[str, bytes] = {}
+
+    def _write(self, parts: tuple[str, ...], entry: Entry, pieces: Iterator[bytes]) -> None:
+        path, content = "/".join(parts), b""
+        bytes_max = self._bytes_of(path, entry.size_bytes)
+        for piece in pieces:
+            content += piece[: bytes_max - len(content)]
+        if bytes_max:
+            self.contents[path] = content
 
 
 class _Writer(_Reader):

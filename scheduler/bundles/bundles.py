@@ -22,7 +22,7 @@ from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
 from mesh.security import aes
-from scheduler.bundles.archive import LIMITS, Limits, extract, inspect
+from scheduler.bundles.archive import LIMITS, Limits, extract, inspect, skim
 
 T = TypeVar("T")
 
@@ -177,6 +177,11 @@ class BundleStore:
         """
         async with self._inspections:
             return await self.with_archive(bundle, lambda archive: inspect(archive, self._unpacked, folders=folders))
+
+    async def skim(self, bundle: str, bytes_of: Callable[[str, int], int]) -> tuple[frozenset[str], dict[str, bytes]]:
+        """Return the paths of a bundle's files, and the beginnings of some; see `archive.skim`."""
+        async with self._inspections:
+            return await self.with_archive(bundle, lambda archive: skim(archive, bytes_of, self._unpacked))
 
     async def with_archive(self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
         """Do something with the archive itself, checked as a whole, in a worker thread."""

@@ -16,6 +16,7 @@ from consensus.ledger.records import Release
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.app_yaml import AppYaml
+from scheduler.manifest.detected_volumes import with_earlier_volumes
 from scheduler.manifest.findings import with_earlier_findings
 from scheduler.manifest.flat_yaml import check_key, unflatten
 from scheduler.manifest.image_volumes import with_inherited
@@ -204,6 +205,7 @@ def _with_inherited(manifest: Manifest, base: Release | None) -> Manifest:
     if base is None:
         return manifest
     before = decode_manifest(base.manifest)
+    manifest = with_earlier_volumes(manifest, before)
     return with_earlier_findings(with_inherited(manifest, before), before)
 
 

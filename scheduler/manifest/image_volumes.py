@@ -48,7 +48,7 @@ def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
                     f"to start empty, first run `freecloud apps set {manifest.name} 'volumes={{}}'`"
                 )
                 raise UsageError(what, why=f"the new volume {other.name} has that path", hint=hint, code="app.settings")
-        elif volume.path not in _mounted(manifest):
+        elif volume.path not in mounted_paths(manifest):
             if why := _obstacle(manifest, manifest.replicas):
                 hint = f"undo that, or set {OPT_OUT} to run without this data"
                 raise UsageError(what, why=why, hint=hint, code="app.settings")
@@ -99,7 +99,7 @@ def _obstacle(manifest: Manifest, replicas: int) -> str:
     return f"an app has at most {CONTAINER_VOLUMES_MAX} volumes" * (len(manifest.volumes) >= CONTAINER_VOLUMES_MAX)
 
 
-def _mounted(manifest: Manifest) -> list[str]:
+def mounted_paths(manifest: Manifest) -> list[str]:
     container = manifest.container
     assert container is not None
     paths = [volume.path for volume in manifest.volumes if volume.path] + [mount.path for mount in container.mounts]
@@ -110,7 +110,7 @@ def _mounted(manifest: Manifest) -> list[str]:
 def _uncovered(manifest: Manifest, declared: Iterable[str]) -> list[str]:
     """List the declared paths that are inside no mount of the manifest, and at which a volume can be mounted."""
     own = {each.path for each in image_volumes_of(manifest)}
-    mounted = [path for path in _mounted(manifest) if path not in own]
+    mounted = [path for path in mounted_paths(manifest) if path not in own]
     paths = {posixpath.normpath("/" + path.lstrip("/")) for path in declared if path.isprintable() and len(path) < 1024}
     return [
         path

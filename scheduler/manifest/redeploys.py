@@ -30,7 +30,8 @@ def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> d
     if carried.keys() & SERVERS.keys():
         carried |= {key: value for key, value in written.items() if key.startswith("server_variables.")}
     carried |= _data_variables(before, written, flat)
-    if {each.name for each in before.volumes} <= {each.name for each in detected.volumes}:
+    has_same_volumes = {each.name for each in before.volumes} <= {each.name for each in detected.volumes}
+    if has_same_volumes and not before.discards_files:
         carried.pop("volumes", None)  # render.yaml may change the size or the path of its disk
     if "database" in carried and (before.extensions or detected.extensions):
         added = detected.extensions if before.uses_postgres else ()
@@ -44,7 +45,7 @@ def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> d
 
 def _data_variables(before: Manifest, written: Mapping[str, str], detected: Collection[str]) -> dict[str, str]:
     """Return the running release's variables that may say where its data is: in a folder, or on a server of its own."""
-    has_folders = bool(written.keys() & {"volumes", "mounts", "folders"})
+    has_folders = bool(before.volumes or written.keys() & {"volumes", "mounts", "folders"})
     kept = {}
     for key, value in written.items():
         if not key.startswith("env."):

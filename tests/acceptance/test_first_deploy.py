@@ -341,23 +341,6 @@ def test_init_and_deploy_keep_the_stored_settings(node: Daemon, tmp_path: Path) 
     node.client.delete("/v1/apps/tuned")
 
 
-def test_the_suggested_volume_keeps_a_sqlite_file(node: Daemon, tmp_path: Path) -> None:
-    start = """
-import os, sqlite3
-db = sqlite3.connect("starts.db", isolation_level=None)
-db.executescript("CREATE TABLE IF NOT EXISTS starts (at); INSERT INTO starts VALUES (1)")
-os.environ["STARTS"] = str(len(db.execute("SELECT * FROM starts").fetchall()))
-"""
-    write(folder := tmp_path / "starts", {"Procfile": "web: python app.py", "app.py": start + APP})
-    (command,) = re.findall(r"`freecloud (apps set .*?)`", run_in(folder, node, "deploy").err)
-    run_in(folder, node, *shlex.split(command), "health.interval=100ms", "health.unhealthy_after=100")
-    assert seen_by(node, "starts")["env"]["STARTS"] == "1"
-    write(folder, {"starts.db": ""})  # a local database does not replace the volume's
-    assert "SQLite" not in run_in(folder, node, "deploy").err
-    assert seen_by(node, "starts")["env"]["STARTS"] == "2"
-    node.client.delete("/v1/apps/starts")
-
-
 def test_the_suggested_command_for_a_worker_works(node: Daemon, tmp_path: Path) -> None:
     mail, procfile = tmp_path / "my mail", "web: python app.py\nworker: sleep 600"
     write(mail, {"Procfile": procfile, "app.py": APP, "mail.env": EXTERNAL})

@@ -52,7 +52,6 @@ def test_an_app_gets_its_volume_its_example_values_and_then_stand_ins(node: Daem
     example = "GREETING=hello\nDEBUG=true\nPAY_KEY=sk_test_xxx\n"
     write(tmp_path / "counter", {"app.py": COUNTER, "Procfile": "web: python3 app.py", ".env.example": example})
     with dialog(node, "deploy", str(tmp_path / "counter"), environment={"CI": ""}) as user:
-        user.answer(r"Keep the app's files in the volumes .*visits.db.*\]", "")
         user.answer(r"GREETING=hello\s+Use them.*\]", "")
         user.answer(r"PAY_KEY \(hidden.*:", "")
         user.answer(r"Try again with stand-in values.*\]", "y")

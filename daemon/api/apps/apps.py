@@ -7,7 +7,7 @@ from contextlib import suppress
 from daemon.api.apps.app_logs import last_words
 from daemon.api.apps.scores import replica_scores, spread_lines
 from daemon.api.apps.starting import follow_start
-from daemon.api.body import json_of
+from daemon.api.body import json_of, listed_paths
 from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.api.volumes.views import volumes_document
 from daemon.apps.autoscaling.explanation import explain, read_autoscaler
@@ -15,7 +15,7 @@ from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects.processes import process_apps
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys import removal
-from daemon.deploys.plans import plan_deploy
+from daemon.deploys.plans import Source, plan_deploy
 from daemon.deploys.restarts import follow_restarts
 from daemon.deploys.steps.domains import check_domains
 from daemon.deploys.steps.rollouts import survival_if_relevant
@@ -41,14 +41,22 @@ from daemon.documents.apps import (
     Scaled,
 )
 from daemon.web.answers import LINES, Lines
-from daemon.web.validation import schema
+from daemon.web.validation import schema, strings_of
 from mesh.errors import FreecloudError
 from scheduler.distances import describe_distances
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
-PLAN = schema(("manifest",), manifest="string", unedited_manifest="string", dockerfile_text="string")
+PLAN = schema(
+    ("manifest",),
+    manifest="string",
+    unedited_manifest="string",
+    dockerfile_text="string",
+    listing="string",
+    texts="object",
+    secrets="object",
+)
 SCALE = schema(("replicas",), replicas="integer")
 ROLLBACK = schema((), to="integer")
 
@@ -124,7 +132,11 @@ async def plan_app(call: Call) -> Plan:
     wanted = await json_of(call, PLAN)
     unedited, dockerfile_text = wanted.get("unedited_manifest"), wanted.get("dockerfile_text")
     before_edits = None if unedited is None else AppYaml(unedited)
-    return await plan_deploy(call.services, call.principal, AppYaml(wanted["manifest"]), before_edits, dockerfile_text)
+    source = None
+    if (listing := wanted.get("listing")) is not None:
+        source = Source(listed_paths(listing), strings_of(wanted, "texts"), strings_of(wanted, "secrets"))
+    file = AppYaml(wanted["manifest"])
+    return await plan_deploy(call.services, call.principal, file, before_edits, dockerfile_text, source)
 
 
 async def take_bundle(call: Call) -> Bundle:

@@ -7,7 +7,7 @@ from functools import partial
 import trio
 
 from daemon.api.apps.detection import DETECT
-from daemon.api.body import json_of
+from daemon.api.body import json_of, listed_paths
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.apps.detection.config_files import parse_yaml
@@ -26,8 +26,7 @@ from daemon.deploys.views.settings import removed_settings, setting_documents
 from daemon.documents.apps import App
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import strings_of
-from mesh.errors import ExhaustedError, UsageError
-from scheduler.bundles.archive import ENTRIES_MAX
+from mesh.errors import UsageError
 from scheduler.manifest.manifest import DATABASE
 
 COUNT_S = 30.0
@@ -43,7 +42,7 @@ async def detect_app(call: Call) -> Detection:
     deployed = {one: _deployed(call, one) for one in names if one in visible}
     app = deployed.get(names[0]) if names else None
     main = deployed.get(names[1]) if len(names) > 1 else None
-    paths, texts = [*request["files"], *_listed(request.get("listing") or "")], strings_of(request, "texts")
+    paths, texts = [*request["files"], *listed_paths(request.get("listing") or "")], strings_of(request, "texts")
     own_secrets = app_secrets_of(call.services).read(app["name"]) if app else ()
     work = partial(
         detect,
@@ -113,10 +112,3 @@ async def _postgres_obstacle(services: Services, name: str) -> str:
     if state.postgres.server is None and (why := services.postgres.unfit()):
         return f"this node cannot create a PostgreSQL server: {why}"
     return ""
-
-
-def _listed(listing: str) -> list[str]:
-    """Split the NUL-separated paths of a project that has more files than an array in a request may hold."""
-    if listing.count("\0") >= ENTRIES_MAX:
-        raise ExhaustedError("field 'listing' has too many paths", why=f"the limit is {ENTRIES_MAX}", code="limit.body")
-    return [path for path in listing.split("\0") if path]

@@ -15,10 +15,10 @@ from daemon.apps.detection.first_tables import FIRST_TABLES
 from daemon.apps.detection.languages import COMMANDS
 from daemon.apps.detection.manifest_text import ordered, shown, yaml_of
 from daemon.apps.detection.project import Draft, Project, Value
+from daemon.apps.detection.release_keys import ReleaseKeys, is_on
 from daemon.apps.detection.script_steps import leaf_steps
 from daemon.apps.detection.shell_lines import api_command
 from daemon.apps.detection.versions import choose_version, names_version
-from daemon.apps.detection.volume_advice import Settings, is_on, local_data_warnings
 from mesh.errors import UsageError
 
 PLATFORM_FILES = ("render.yaml", "render.yml", "app.json")
@@ -30,7 +30,7 @@ OPTIONAL_KEYS |= {"volumes": ""}
 def manifest_warnings(
     project: Project, text: str, path: str, secrets: Collection[str], stored: Mapping[str, str | None]
 ) -> list[str]:
-    """Give the lines that a valid manifest lacks, and warn of data in local files. Nothing here stops a deploy.
+    """Give the lines that a valid manifest lacks. Nothing here stops a deploy.
 
     Args:
         secrets: The names of the app's own secrets.
@@ -47,14 +47,13 @@ def manifest_warnings(
     variables |= {string(name) for key in ("secrets", "generated_secrets") for name in items(manifest.get(key))}
     named = {*manifest, *(f"{key}.{entry}" for key, value in manifest.items() for entry in table(value))}
     kept = {key: value for key, value in stored.items() if key not in named}
-    settings = Settings(manifest, kept, variables)
+    release = ReleaseKeys(manifest, kept, variables)
     try:
-        if languages and manifest.get("runtime") != "static":
-            warnings += local_data_warnings(project, inner, languages[0], settings, path)
-        if settings.volumes:
+        is_built = "build" in manifest or "build" in kept
+        if is_built and release.has_volumes(project, inner, next(iter(languages), "")):
             warnings += _migration_warnings(project, manifest | kept, path)
         if languages and is_on(manifest.get("database")) and "release_command" not in kept:
-            warnings += _table_warnings(project, manifest, path, settings.variables)
+            warnings += _table_warnings(project, manifest, path, release.variables)
         if lines := _version_lines([inner, project], manifest, languages):
             warnings.append(f"the app runs on each node's own version; to use the project's, add {lines} to {path}")
         if (

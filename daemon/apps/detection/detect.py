@@ -27,6 +27,7 @@ from daemon.apps.detection.file_database import example_files
 from daemon.apps.detection.findings import NO_FINDINGS, AppFindings, apply_findings, other_data
 from daemon.apps.detection.languages import MORE_MARKERS
 from daemon.apps.detection.layout import find_app
+from daemon.apps.detection.local_data import start_folder
 from daemon.apps.detection.manifest_text import Written, manifest_text, ordered, shown
 from daemon.apps.detection.parts import has_parts
 from daemon.apps.detection.processes import add_processes, join_main_app, may_be_process, offer_redis
@@ -39,9 +40,9 @@ from daemon.apps.detection.project import (
     Project,
     TextsNeeded,
 )
+from daemon.apps.detection.release_keys import ReleaseKeys
 from daemon.apps.detection.service import Service
 from daemon.apps.detection.stored_settings import apply_stored
-from daemon.apps.detection.volume_advice import Settings, local_data_warnings, start_folder
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import DEFAULT_PORT, INFERRED, process_app
@@ -319,7 +320,7 @@ def make_draft(project: Project, request: Request) -> Draft:
         _add_other_processes(project, draft, request, {kind: file for kind, file in files.items() if kind != chosen})
     if "runtime" not in draft.choices:
         _keep_volumes(draft, request)
-        _check_local_data(project, inner, draft, request)
+        _migrate_local_data(project, inner, draft, request)
     _name_app_in_warnings(draft)
     return draft
 
@@ -367,18 +368,16 @@ def _keep_volumes(draft: Draft, request: Request) -> None:
         )
 
 
-def _check_local_data(project: Project, inner: Project, draft: Draft, request: Request) -> None:
-    """Warn of data that no volume keeps, and migrate a database that is on one."""
+def _migrate_local_data(project: Project, inner: Project, draft: Draft, request: Request) -> None:
+    """Migrate a database that is on a volume, or that the deploy will put on one."""
     keys = {key: "true" if value is True else value for key, (value, _) in draft.choices.items()}
     secrets = [*request.secrets, *["DATABASE_URL"] * (not request.database)]
-    settings = Settings(keys, request.stored, secrets)
-    settings.has_database &= not draft.ignores_database
-    if not settings.has_database:  # the deploy offers the example's values
-        settings.variables = {**example_files(inner), **settings.variables}
-    if settings.volumes and not settings.has_database:
+    release = ReleaseKeys(keys, request.stored, secrets)
+    if release.has_database and not draft.ignores_database:
+        return
+    release.variables = {**example_files(inner), **release.variables}  # the deploy offers the example's values
+    if release.has_volumes(project, inner, draft.language):
         migrate_volume(project, draft)
-    file = "app.yaml" if request.arguments is None else ""
-    draft.warnings += local_data_warnings(project, inner, draft.language, settings, file, draft.comments)
 
 
 def _service(project: Project, blueprint: render_yaml.Blueprint, process: str) -> Service:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from daemon.apps.detection.first_tables import FIRST_TABLES
+from daemon.apps.detection.local_data import DATABASE_VARIABLE
 from daemon.apps.detection.manifest_text import Written, yaml_of
 from daemon.apps.detection.project import Draft
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from daemon.documents.apps import App
 
 _POSTGRES = ("{engine: postgres}", "{engine: postgres,")
-_DATABASE_VARIABLE = re.compile(r"(\w+_)?(DB|DATABASE|PG|POSTGRES(QL)?)_?(HOST(NAME)?|UR[LI]|DSN|CONNECTION_STRING)")
 
 
 class AppFindings(NamedTuple):
@@ -75,7 +74,7 @@ def other_data(findings: AppFindings, variables: Collection[str]) -> str:
     """Say where a deployed app may have the data that a new, empty database would replace. Return "" if nowhere."""
     if not findings.lacks_database:
         return ""
-    if names := sorted(filter(_DATABASE_VARIABLE.fullmatch, (*variables, *findings.variables))):
+    if names := sorted(filter(DATABASE_VARIABLE.fullmatch, (*variables, *findings.variables))):
         return f"it has its own {names[0]}"
     return "its data may be on its volume" if findings.volumes else ""
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from itertools import islice
 
 TOP = "/\x01"
-"""Stands for the absolute path of the project's folder, which is also the app's home directory."""
+"""Stands for the absolute path of the project's folder."""
 UNKNOWN = "\x02"
 """Stands for a part that the source does not show."""
 COMPILED = "\x03"
@@ -37,13 +37,17 @@ class SourcePaths:
         variables: The app's environment, with None for a value that is secret.
         folder: The folder of the project in which the app starts.
         instance: Flask's instance folder.
+        home: The app's home directory.
     """
 
-    def __init__(self, sources: Mapping[str, str], variables: Mapping[str, str | None], folder: str, instance: str):
+    def __init__(
+        self, sources: Mapping[str, str], variables: Mapping[str, str | None], folder: str, instance: str, home: str
+    ) -> None:
         self._sources = sources
         self._variables = variables
         self._start = posixpath.normpath(f"{TOP}/{folder}")
         self._instance = instance
+        self._home = home
         self._lookups = 0
         self._open: list[tuple[str, int]] = []  # the definitions that are being evaluated
 
@@ -71,6 +75,8 @@ class SourcePaths:
                 return text.replace("%s", self._value(right, file), 1)
             case ast.BoolOp(ast.Or(), values):
                 return next(filter(None, (self._value(value, file) for value in values)), "")
+            case ast.IfExp(test, body, other):
+                return self._choice(test, self._value(body, file), self._value(other, file), file)
             case ast.Call():
                 return self._call(node, file)
             case ast.Subscript(ast.Attribute(value, "parents"), ast.Constant(int(count))) if count < 10:
@@ -83,11 +89,24 @@ class SourcePaths:
                 return self._name(name, file)
         return UNKNOWN
 
+    def _choice(self, test: ast.expr, if_true: str, if_false: str, file: str) -> str:
+        """Evaluate a conditional expression whose test is a value, or compares two."""
+        match test:
+            case ast.Compare(left, [ast.Eq()], [right]):
+                values = [self._value(left, file), self._value(right, file)]
+                is_true = values[0] == values[1]
+            case _:
+                values = [self._value(test, file)]
+                is_true = bool(values[0])
+        if if_true != if_false and UNKNOWN in "".join(values):
+            return UNKNOWN
+        return if_true if is_true else if_false
+
     def _call(self, node: ast.Call, file: str) -> str:
         function = ast.unparse(node.func)
         name = function.rpartition(".")[2]
         if name in ("getcwd", "cwd", "home", "homedir"):
-            return self._start if "cwd" in name else TOP
+            return self._start if "cwd" in name else self._home
         defaults = [keyword.value for keyword in node.keywords if keyword.arg == "default"]
         values = [self._value(argument, file) for argument in (*node.args, *defaults)]
         if _READS_VARIABLE.fullmatch(function) and values:
@@ -110,7 +129,7 @@ class SourcePaths:
         if name in _JOINS:
             return posixpath.join(*values)
         if name == "expanduser":
-            return re.sub(r"^~(?=/|$)", TOP, values[0])
+            return re.sub(r"^~(?=/|$)", self._home, values[0])
         return values[0] if name in _SAME_PATH else UNKNOWN
 
     def _member(self, owner: ast.expr, key: str, file: str) -> str:

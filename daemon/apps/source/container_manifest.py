@@ -97,7 +97,6 @@ def apply_flags(
     if options.port and container is None:
         raise UsageError("--port needs a container", why="a process app listens on $PORT", hint="omit the flag")
     text += "".join(f"{key}: true\n" for key in options.servers)
-    text += f"volumes: {options.volumes}\n" * bool(options.volumes)
     if options.published and container is None:
         raise UsageError(
             "--publish needs a container", hint="for a process app, use `freecloud apps set APP publish=N`"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -17,10 +18,13 @@ from daemon.apps.source.options import DeployOptions
 from daemon.apps.source.uploads import upload_source
 from daemon.base.reporting import Reporter, Warn
 from daemon.client import Client
+from mesh.errors import FailedError
 
 if TYPE_CHECKING:
     from daemon.apps.detection.env_example import Lacking
-    from daemon.documents.apps import CheckedManifest
+    from daemon.documents.apps import CheckedManifest, Plan
+
+LISTING_BYTES_MAX = 384 * 1024
 
 Ask = Callable[[str, Path, "list[Lacking]"], dict[str, str]]
 """Takes an app's name, its source folder and the variables that it lacks, and returns values for some of them."""
@@ -111,6 +115,23 @@ class DeployRequest:
         for note in optional_notes(lacking, self.app) if is_new and not self._options.is_quiet else ():
             reporter.note(note)
 
+    def plan(self) -> Plan:
+        """Preview the deploy. The node searches the files that it asks for, to plan the volumes for their data."""
+        from daemon.apps.source.detection import skim_texts, source_paths
+
+        body: dict[str, Any] = {**self.texts}
+        paths, texts = list[str](), dict[str, str]()
+        if self.container is None or self.container.get("dockerfile"):
+            paths = _shallowest(source_paths(self.source, self._given.folder))
+            body |= {"listing": "\0".join(paths), "texts": texts, "secrets": self._given.values}
+        while True:
+            plan: Plan = self._client.post("/v1/apps/plan", body)
+            if "wanted" not in plan:
+                return plan
+            if not set(plan["wanted"]) <= set(paths) - texts.keys():
+                raise FailedError("the node asked for a file that is not in the source, or that it already has")
+            texts |= skim_texts(self.source, plan["wanted"])
+
     def validate(self) -> None:
         """Let the node refuse what the deploy would, before secrets are stored or images are built and uploaded."""
         values = self._given.values
@@ -155,6 +176,17 @@ class DeployRequest:
             reporter.note(f"{app}: {'would store' if dry_run else 'stored'} {count}: {', '.join(stored)}")
         if kept := [name for name in answer["names"] if name not in stored]:
             reporter.note(f"{app}: keeping {', '.join(kept)}; remove one with `freecloud secrets rm NAME --app {app}`")
+
+
+def _shallowest(paths: list[str]) -> list[str]:
+    """Keep as many paths as fit into one request. The deepest ones decide least."""
+    kept, size_bytes = [], 0
+    for path in sorted(paths, key=lambda path: path.count("/")):
+        size_bytes += len(json.dumps(f"{path}\0"))
+        if size_bytes > LISTING_BYTES_MAX:
+            break
+        kept.append(path)
+    return kept
 
 
 def commit_fields(folder: Path, uploaded: list[Path]) -> dict[str, Any]:

@@ -76,7 +76,8 @@ def detected_manifest(
         check_same_project(app, folder)
     main = find_app(client, main_name) if main_name else None
     secrets = own_secrets(client, found["name"])
-    variables, stored = [*secrets, *values, *stored_variables(app)], stored_settings(app) | _asked_settings(options)
+    variables, stored = [*secrets, *values, *stored_variables(app)], stored_settings(app)
+    stored |= dict.fromkeys(options.servers, "true")
     if variables or stored:
         detect = partial(detect, secrets=variables, local=_local_names(values), stored=stored)
         found = detect()
@@ -99,10 +100,6 @@ def detected_manifest(
         _warn_of_separate_apps(client, found, app, folder)
     _report(options, folder, found, source, reporter)
     return with_project(_with_main_manifest(options, client, folder, found), folder)
-
-
-def _asked_settings(options: DeployOptions) -> dict[str, str]:
-    return dict.fromkeys(options.servers, "true") | ({"volumes": options.volumes} if options.volumes else {})
 
 
 def _local_names(values: dict[str, str]) -> list[str]:

@@ -98,16 +98,27 @@ def manifest_advice(
     text: str, path: Path, source: Path, secrets: Collection[str], stored: Mapping[str, str | None]
 ) -> list[str]:
     """Compare a valid manifest with the files of its source folder, and return the warnings."""
-    try:
-        paths = _paths(source, path.parent)
-    except (UsageError, OSError):
-        return []  # packing the source reports the problem
+    if not (paths := source_paths(source, path.parent)):
+        return []
     texts: dict[str, str] = {}
     while True:
         try:
             return manifest_warnings(Project(paths, texts), text, str(path), secrets, stored)
         except TextsNeeded as needed:
-            texts.update({name: _read(source / name, is_needed=False) for name in needed.paths})
+            texts |= skim_texts(source, needed.paths)
+
+
+def source_paths(source: Path, project: Path) -> list[str]:
+    """List the files that a deploy would upload from a folder; none for an archive, or if they cannot be listed."""
+    try:
+        return _paths(source, project) if source.is_dir() else []
+    except (UsageError, OSError):
+        return []  # packing the source reports the problem
+
+
+def skim_texts(source: Path, paths: Sequence[str]) -> dict[str, str]:
+    """Read the beginnings of some files of a folder."""
+    return {path: _read(source / path, is_needed=False) for path in paths}
 
 
 def folder_name(folder: Path) -> str:

@@ -54,7 +54,7 @@ def asks_for_database(text: str) -> bool:
 def warn_of_unused_files(
     text: str, path: Path, source: Path, secrets: Collection[str], stored: Mapping[str, str | None], warn: Warn
 ) -> None:
-    """Name the project's files that a valid manifest does not use, with the lines that would, and its local data.
+    """Name the project's files that a valid manifest does not use, with the lines that would.
 
     Args:
         secrets: The names of the app's own secrets.

@@ -24,7 +24,6 @@ class DeployOptions(NamedTuple):
     published: Sequence[tuple[str, str]] = ()  # the manifest keys that `--publish` sets, with their values as YAML
     detect: bool = False
     servers: Sequence[str] = ()  # the keys of the servers to run for the app, such as `redis`
-    volumes: str = ""  # the value of that key, if the user has accepted the volumes that detection offers
     starts: str = ""  # a process to add to those that the main app has
     refresh_packages: bool = False
     pull: bool = False

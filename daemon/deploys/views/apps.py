@@ -165,6 +165,8 @@ def app_document(services: AppComponents, name: str) -> App:
     }
     if found := findings_of(manifest):
         document["found"] = found
+    if manifest.discards_files:
+        document["discards_files"] = True
     if access := describe_access(services, name):
         document["access"] = access
     if details := commit_details(manifest):

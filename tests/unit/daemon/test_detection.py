@@ -110,7 +110,6 @@ def test_a_new_django_project_migrates_its_sqlite_file_at_start() -> None:
     found = manifest(files)
     assert found.command.startswith("python manage.py migrate --noinput && exec python manage.py runserver")
     assert (found.release_command, found.has_database) == ("", False)
-    assert "file is lost with the replica" in detected(files)["warnings"][-1]
 
 
 def test_django_with_a_database_url_gets_a_database_and_a_release_command() -> None:

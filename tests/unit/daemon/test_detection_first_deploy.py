@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from daemon.apps.detection.first_tables import FIRST_TABLES
-from daemon.apps.detection.volume_advice import VOLUMES_OFFER
 from tests.unit.daemon.test_detection import FASTAPI, detected, manifest, package
 from tests.unit.daemon.test_detection_migrations import API, DRIZZLE, PRISMA, READS, node
+from tests.unit.daemon.test_detection_volumes import kept
 
 
 @pytest.mark.parametrize(
@@ -40,12 +40,6 @@ def test_env_files_that_the_scripts_insist_on_are_created():
     assert dict(manifest(files | {"turbo.json": "{}"}).env) == {"TURBO_ENV_MODE": "loose"}
 
 
-def test_a_volume_is_offered_for_a_database_file():
-    files = package("better-sqlite3") | {"server.js": 'require("better-sqlite3"); new Database("data/shop.db")'}
-    assert f"{VOLUMES_OFFER}{{db: {{path: data}}}}\n" in detected(files)["manifest"]
-    assert VOLUMES_OFFER not in detected(files, stored={"volumes": "{db: {path: data}}"})["manifest"]
-
-
 def test_a_member_that_reads_the_env_file_above_runs_in_its_folder():
     files = {"pyproject.toml": "[tool.uv.workspace]\nmembers = ['backend']", "uv.lock": ""}
     files |= {"backend/pyproject.toml": "[project]\ndependencies = ['fastapi', 'uvicorn']", "backend/main.py": FASTAPI}
@@ -60,12 +54,12 @@ def test_a_migration_may_take_the_address_from_a_config_module():
     assert 'DB_HOST="$FREECLOUD_DB_HOST"' in found.release_command and found.release_command.endswith("run migrate")
 
 
-def test_a_sqlite_file_gets_its_tables_at_the_start_and_an_offer_of_a_volume():
+def test_a_sqlite_file_gets_its_tables_at_the_start_and_a_volume():
     files = package("better-sqlite3", "drizzle-kit") | {"server.js": "new Database(config.DATABASE_URL)"}
     files |= {"drizzle.config.ts": READS, ".env.example": "DATABASE_URL=./shop.db"}
     create = "test -s ./shop.db || { npx drizzle-kit generate && npx drizzle-kit migrate; }"
     assert manifest(files).command == f"({create}) && node server.js"
-    assert f"{VOLUMES_OFFER}{{db: {{file: shop.db}}}}" in detected(files)["manifest"]
+    assert kept(files, secrets={"DATABASE_URL": "./shop.db"}) == ["shop.db"]
     assert manifest(files | DRIZZLE).command == "(npx drizzle-kit migrate) && node server.js"
     for other in ({"shop.db": ""}, package("better-sqlite3", "drizzle-kit", "@libsql/client")):
         assert manifest(files | other).command == "node server.js"

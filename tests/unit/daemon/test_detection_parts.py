@@ -16,6 +16,7 @@ from mesh.errors import ManifestError, UsageError
 from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from tests.unit.daemon.test_detection import DJANGO, FASTAPI, FLASK, detected, manifest, package
+from tests.unit.daemon.test_detection_volumes import kept
 
 LISTENS = "app.listen(process.env.PORT)"
 VITE_SCRIPTS = {"dev": "vite", "build": "vite build"}
@@ -195,7 +196,7 @@ def test_an_api_behind_a_front_end_keeps_its_fixed_port_and_its_folder() -> None
     api = EXPRESS | {"index.js": 'const multer = require("multer"); multer({dest: "uploads"}); app.listen(3000)'}
     files = inside("api", api) | inside("web", NEXT | {"app/api/ping/route.js": ""})
     assert manifest(files).command.startswith("freecloud-front --port 3100 --api-port 3000 'cd web")
-    assert "saves uploads in api/uploads/" in warnings(files)
+    assert kept(files) == ["api/uploads/"]
 
 
 def test_a_server_beside_the_app_at_the_top_is_named() -> None:

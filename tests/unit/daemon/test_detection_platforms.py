@@ -9,7 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from daemon.apps.detection.data_volumes import with_data_volumes
 from daemon.apps.detection.manifest_text import yaml_of
+from daemon.apps.detection.project import Project
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import AppKind
 from scheduler.manifest.manifest_reader import parse
@@ -259,11 +261,11 @@ def test_allowed_hosts_from_a_variable_gets_the_apps_host(setting, given, expect
 def test_dyno_is_set_unless_the_settings_would_redirect_to_https(redirects):
     settings = f"if 'DYNO' in os.environ:\n    SECURE_SSL_REDIRECT = {redirects}\n    dj_database_url.config()\n"
     files = {**DJANGO, "requirements.txt": "django\ngunicorn\npsycopg", "Procfile": "web: gunicorn site_.wsgi"}
-    files["site_/settings.py"] = settings + "else:\n    ENGINE = 'django.db.backends.sqlite3'"
+    files["site_/settings.py"] = settings + "else:\n    DB = {'ENGINE': 'django.db.backends.sqlite3', 'NAME': 'a.db'}"
     found = manifest(files)
     assert found.release_command == "python manage.py migrate --noinput"
     assert ("DYNO" in dict(found.env), "migrate" in found.command) == (not redirects, redirects)
-    assert ("uses SQLite" in warnings(files)) == redirects
+    assert bool(with_data_volumes(Project(files, files), found, {}, 1).manifest.volumes) == redirects
 
 
 @pytest.mark.parametrize(("name", "generated"), [("SECRET_KEY", ("SECRET_KEY",)), ("STRIPE_KEY", ())])

@@ -1,19 +1,21 @@
-"""Detection prints the volumes that keep an app's local data, and stops warning once the app has them."""
+"""A deploy adds the volumes that keep the data in an app's source, and later releases keep them."""
 
 from __future__ import annotations
 
 import json
-import re
-import shlex
 
 import pytest
 
+from consensus.ledger.records import Release
 from daemon.apps.detection.advice import manifest_warnings
+from daemon.apps.detection.data_volumes import may_get_volumes, with_data_volumes
 from daemon.apps.detection.project import Project
-from scheduler.manifest.flat_yaml import flatten, unflatten
-from scheduler.manifest.manifest import AppKind
+from mesh.errors import UsageError
+from scheduler.manifest.app_yaml import AppYaml
+from scheduler.manifest.drafts import draft_change, draft_deploy
+from scheduler.manifest.manifest import AppKind, encode_manifest
 from scheduler.manifest.manifest_reader import parse
-from tests.unit.daemon.test_detection import DJANGO, FLASK, detected, manifest, package
+from tests.unit.daemon.test_detection import DJANGO, FLASK, manifest, package
 from tests.unit.daemon.test_detection_platforms import PYTHON, blueprint
 from tests.unit.daemon.test_detection_runtimes import warnings
 
@@ -43,20 +45,63 @@ def advice(files, lines, stored=None):
     return "\n".join(manifest_warnings(Project(files, files), f"name: shop\n{lines}", "app.yaml", (), stored or {}))
 
 
-def suggested(said):
-    """Return the value of `volumes` in the command that all warnings give."""
-    (command,) = set(re.findall(r"`(freecloud apps set my-shop 'volumes=.*?)`", said))
-    return shlex.split(command)[4].removeprefix("volumes=")
+def searched(files, lines="", *, secrets=None, replicas=1):
+    """Search the files as a deploy does, for the detected manifest or for one with these lines."""
+    release = parse(f"name: shop\n{lines}") if lines else manifest(files)
+    return with_data_volumes(Project(files, files), release, secrets or {}, replicas)
 
 
-def paths(text):
-    return sorted(volume.path + "/" * (not volume.is_file) for volume in parse(text).volumes)
+def shown(release):
+    """List a release's volumes: a folder ends with a slash, and one of the kind `writes` with a star."""
+    ends = {"file": "", "path": "/", "writes": "/*"}
+    return sorted(volume.path + ends[volume.kind] for volume in release.volumes)
+
+
+def kept(files, lines="", **options):
+    return shown(searched(files, lines, **options).manifest)
+
+
+def release_of(release, text):
+    return Release("shop", 1, "bundle", 0, encode_manifest(release), text, 0, ())
+
+
+def deployed(files, lines, base=None):
+    """Return the release that a deploy of these files creates."""
+    draft = draft_deploy(AppYaml(f"name: shop\n{lines}"), base)
+    release = draft.manifest
+    if may_get_volumes(release):
+        release = with_data_volumes(Project(files, files), release, {}, release.replicas).manifest
+    return release, release_of(release, draft.written.text)
+
+
+RUN = "command: python app.py\n"
+MEDIA = "MEDIA_ROOT = BASE_DIR / 'media'\n"
+PHOTOS = {"site_/models.py": "file = models.ImageField()"}
+S3 = "STORAGES = {'default': {'BACKEND': 'storages.backends.s3.S3Storage'}}\n"
+
+
+def django(settings):
+    return {**SITE, **PHOTOS, "site_/settings.py": f"BASE_DIR = Path(__file__).parent.parent\n{settings}"}
 
 
 @pytest.mark.parametrize(
     ("files", "expected"),
     [
         (python("sqlite3.connect('visits.db', timeout=5)"), ["visits.db"]),
+        (python("create_engine('sqlite:///test.db')"), ["test.db"]),
+        (python("A = 'sqlite:///data-test.db'\nB = 'sqlite:///data.db'"), ["data.db"]),
+        (python("sqlite3.connect('/tmp/a.db' if os.getenv('VERCEL') else 'a.db')"), ["a.db"]),
+        (python("sqlite3.connect('data/a.db')", **{"data/a.db": "", "data/a.db-wal": ""}), ["data/"]),
+        (python("UPLOAD_DIR = 'static'", **{"static/site.css": ""}), ["static/*"]),
+        (python("UPLOAD_DIR = 'files'", **{"files/sample.png": ""}), ["files/*"]),
+        (python("UPLOAD_DIR = 'var'\nsqlite3.connect('var/db/a.db')"), ["var/"]),
+        (node("lowdb", "new JSONFile('db.json')"), ["./*"]),
+        (python("json.load(f)\njson.dump(a, open('a.json', 'w'))\nos.replace(a, b)"), ["./*"]),
+        (django(f"if os.getenv('FAR'):\n    MEDIA_URL = '/far/'\nelse:\n    {MEDIA}"), ["media/"]),
+        (django(f"{MEDIA}if os.getenv('FAR'):\n    {S3}"), ["media/"]),
+        (django(f"{MEDIA}import boto3"), ["media/"]),
+        (django("MEDIA_ROOT = '/data' if os.getenv('MODE') == 'far' else BASE_DIR / 'media'"), ["media/"]),
+        (node("multer", "if (process.env.S3_BUCKET) require('multer-s3'); else multer({dest: 'up'})"), ["up/"]),
         (python("sqlite3.connect('a.db')\nsqlite3.connect(\"it's, b.db\")"), ["a.db", "it's, b.db"]),
         (python("DB = os.environ.get('DB', 'data/a.db')\nsqlite3.connect(DB)", **{"data/.gitkeep": ""}), ["data/"]),
         (python("sqlite3.connect('db/a.db')", **{"db/schema.sql": ""}), ["db/a.db"]),
@@ -87,7 +132,7 @@ def paths(text):
         ({**SITE, "words.db": "", "views.py": "sqlite3.connect('words.db').execute('SELECT 1')"}, ["db.sqlite3"]),
         (SITE, ["db.sqlite3"]),
         (
-            {**SITE, "site_/settings.py": SETTINGS + "MEDIA_ROOT = os.path.join(BASE_DIR, 'media/')"},
+            {**SITE, **PHOTOS, "site_/settings.py": SETTINGS + "MEDIA_ROOT = os.path.join(BASE_DIR, 'media/')"},
             ["db.sqlite3", "media/"],
         ),
         ({**node("prisma", ""), **PRISMA}, ["prisma/dev.db"]),
@@ -114,70 +159,170 @@ def paths(text):
         ),
     ],
 )
-def test_the_printed_volumes_parse_and_end_the_warning(files, expected):
-    value, text = suggested(warnings(files)), detected(files)["manifest"]
-    assert parse(text).volumes == ()
-    assert paths(unflatten("shop", flatten(text) | {"volumes": value})) == expected
-    assert "lost" not in warnings(files, stored={"volumes": value})
-    assert f"add `volumes: {value}` to app.yaml" in warnings(files, arguments=None)
+def test_data_in_the_source_gets_its_volume_once(files, expected):
+    first = searched(files)
+    assert (shown(first.manifest), first.warnings) == (expected, [])
+    assert all(any(volume.name in change for change in first.changes) for volume in first.manifest.volumes)
+    assert with_data_volumes(Project(files, files), first.manifest, {}, 1) == (first.manifest, [], [])
 
-    lines = re.sub(r"(?m)^name:.*", "", text)
-    assert f"add `volumes: {value}` to app.yaml" in advice(files, lines)
-    assert paths(f"{text}volumes: {value}") == expected
-    assert advice(files, f"{lines}volumes: {value}") == advice(files, lines, {"volumes": value}) == ""
+
+FALLBACK = "create_engine(os.environ.get('DATABASE_URL', 'sqlite:///dev.db'))"
 
 
 @pytest.mark.parametrize(
-    ("files", "why"),
+    ("files", "lines", "secrets"),
     [
-        (python("sqlite3.connect('/var/lib/a.db')"), "data/ (an absolute path cannot be a volume)"),
-        (python("sqlite3.connect('../a.db')"), "data/ (it needs its own folder)"),
-        (python("path = 'a'\ndef load(path): sqlite3.connect(path)"), "data/ (its path is not clear"),
-        (python("A = B\nB = A + A\nsqlite3.connect(A)", **{"data/words.txt": ""}), "data2/ (its path is not clear"),
-        (python("UPLOAD_DIR = 'static'", **{"static/site.css": ""}), "uploads/ (it needs its own folder)"),
-        (node("lowdb", "new JSONFile('db.json')"), "data/ (it needs its own folder)"),
-        (node("sqlite3", "new Database(join(__dirname, 'a.db'))", "src/db.ts"), "data/ (its path is not clear"),
-        (
-            python("json.load(f)\njson.dump(a, open('a.json', 'w'))\nos.replace(a, b)"),
-            "data/ (it needs its own folder)",
-        ),
+        (python("path = 'a'\ndef load(path): sqlite3.connect(path)"), "", {}),
+        (python("A = B\nB = A + A\nsqlite3.connect(A)"), "", {}),
+        (python("sqlite3.connect(os.getenv('DB', 'a.db'))"), "", {"DB": "hunter2"}),
+        (python("sqlite3.connect(':memory:')\n# sqlite3.connect('a')", **{"tests/db.py": FALLBACK}), "", {}),
+        (python("sqlite3.connect('file:words.db?mode=ro', uri=True)"), "", {}),
+        (python("sqlite3.connect('words.db').execute('SELECT 1')"), "", {}),
+        (python("", **{"scrape.py": "json.load(f)\njson.dump(a, open('a.json', 'w'))"}), "", {}),
+        (python("json.load(f)\njson.dump(a, open('cache.json', 'w'))"), "", {}),
+        (python(FALLBACK), "database: true", {}),
+        (python(FALLBACK), "", {"DATABASE_URL": "postgres://far/shop"}),
+        (python("os.getenv('DB_HOST') or 'sqlite:///dev.db'"), "env: {DB_HOST: far}", {}),
+        (python("import boto3\nUPLOAD_FOLDER = 'up'"), "", {}),
+        (python("UPLOAD_FOLDER = '/tmp/up'"), "", {}),
+        (python("UPLOAD_FOLDER = 'up'"), "bucket: files", {}),
+        (python("UPLOAD_FOLDER = 'up'"), "kind: worker", {}),
+        (django(MEDIA + S3), "", {}),
+        (django(f"{MEDIA}if os.getenv('USE_S3'):\n    {S3}"), "env: {USE_S3: 'true'}", {}),
+        (django(f"{MEDIA}if os.getenv('AWS_BUCKET'):\n    {S3}"), "", {"AWS_BUCKET": "photos"}),
+        ({**django(MEDIA), "site_/models.py": ""}, "", {}),
     ],
 )
-def test_a_path_that_cannot_be_a_volume_must_change_first(files, why):
-    said = warnings(files)
-    assert f"make the app store it in {why}" in said
-    assert paths(f"name: a\ncommand: a\nvolumes: {suggested(said)}") == [why.split()[0]]
+def test_an_app_without_clear_local_data_stays_stateless(files, lines, secrets):
+    found = searched(files, RUN + lines, secrets=secrets, replicas=2)
+    assert (found.manifest.volumes, found.changes, found.warnings) == ((), [], [])
 
 
-def test_a_volume_elsewhere_does_not_end_the_warning_and_is_kept():
-    files, lines = python("sqlite3.connect(os.getenv('DB', 'a.db'))"), "command: python app.py\n"
-    other = "volumes: {db: {path: files, size: 5Gi, failover: 2m}}"
-    (line,) = re.findall(r"set `(volumes: .*?)` in app.yaml", advice(files, lines + other))
-    found = parse(f"name: shop\n{lines}{line}").volumes
-    assert [(one.path, one.size_bytes >> 30, one.failover_s) for one in found] == [("files", 5, 120), ("a.db", 1, 120)]
-    assert "a.db" in advice(files, lines + other, {"volumes": "{db: {file: a.db}}"})  # app.yaml replaces the stored one
-    assert advice(files, f"{lines}{other}\nenv: {{DB: files/a.db}}") == ""
-    assert advice(files, lines + other, {"env.DB": "files/a.db"}) == ""
-    assert "an absolute path" in advice(files, lines + other, {"env.DB": "/tmp/a.db"})
-    assert advice(python("sqlite3.connect(os.environ['FREECLOUD_VOLUME_DB'] + '/a.db')"), lines + other) == ""
-    assert "and remove `replicas`" in advice(files, lines + "replicas: 3")
+def test_a_switch_turns_remote_storage_off_although_it_has_a_key():
+    files = django(f"{MEDIA}if os.getenv('USE_S3') == 'true':\n    {S3}")
+    assert kept(files, RUN, secrets={"USE_S3": "false", "AWS_SECRET_ACCESS_KEY": "k"}) == ["media/"]
 
 
-def test_a_database_url_that_names_a_file_needs_a_volume():
+def test_a_volume_does_not_hide_what_the_build_creates():
+    files = python("sqlite3.connect('data/a.db')\nUPLOAD_DIR = 'public'", **{"make.py": "open('data/words', 'w')"})
+    assert kept(files, RUN) == ["data/", "public/"]
+    assert kept(files, RUN + "build: python make.py") == ["data/a.db", "public/*"]
+
+
+def test_a_volume_is_added_beside_the_stated_ones_unless_they_cover_the_data():
+    files = python("sqlite3.connect(os.getenv('DB', 'a.db'))")
+    lines = RUN + "volumes: {db: {path: files, failover: 2m}}\n"
+    volumes = searched(files, lines).manifest.volumes
+    assert [(volume.path, volume.failover_s) for volume in volumes] == [("a.db", 120), ("files", 120)]
+    assert (
+        kept(files, lines + "env: {DB: files/a.db}") == kept(files, lines, secrets={"DB": "files/a.db"}) == ["files/"]
+    )
+    assert kept(python("sqlite3.connect(os.environ['FREECLOUD_VOLUME_DB'] + '/a.db')"), lines) == ["files/"]
+    assert kept(files, RUN + "volumes: {all: {writes: .}}") == ["./*"]
+    assert kept(python("UPLOAD_DIR = 'var'"), RUN + "volumes: {db: var/db}") == ["var/*", "var/db/"]
+
+
+def test_a_database_url_that_names_a_file_gets_a_volume():
     files = {**node("prisma", ""), "prisma/schema.prisma": 'provider = "sqlite"\nurl = env("DATABASE_URL")'}
-    assert suggested(warnings(files, stored={"env.DATABASE_URL": "file:../var/a.db"})) == "{db: {path: var}}"
-    files = python("create_engine(os.environ['DATABASE_URL'])")
-    assert "{db: {file: a.db}}" in advice(files, "command: python app.py\nenv: {DATABASE_URL: 'sqlite:///a.db'}")
+    assert kept(files, secrets={"DATABASE_URL": "file:../var/a.db"}) == ["var/"]
+    assert kept(python(FALLBACK), RUN + "env: {DATABASE_URL: 'sqlite:///a.db'}") == ["a.db"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "replicas", "choice"),
+    [("", 3, "replicas: 1"), ("autoscale: {max: 2, cpu: 50%}", 1, "autoscale"), ("untrusted: true", 1, "untrusted")],
+)
+def test_an_app_that_cannot_have_a_volume_is_refused_with_its_choices(lines, replicas, choice):
+    with pytest.raises(UsageError, match=r"the data of shop in a\.db, up/") as refusal:
+        searched(python("sqlite3.connect('a.db')\nUPLOAD_DIR = 'up'"), RUN + lines, replicas=replicas)
+    assert choice in refusal.value.hint and "`volumes: {}`" in refusal.value.hint
+    assert not may_get_volumes(parse(f"name: shop\n{RUN}{lines}\nvolumes: {{}}"))
+
+
+def test_a_database_outside_the_apps_folder_gets_no_volume():
+    with pytest.raises(UsageError, match=r"/tmp/a\.db") as refusal:
+        searched(python("sqlite3.connect('/tmp/a.db')"))
+    assert "emptied at every restart" in refusal.value.why
+    for path in ("/var/lib/a.db", "../a.db"):
+        found = searched(python(f"sqlite3.connect('{path}')"))
+        assert found.manifest.volumes == () and f"at {path}, and a volume cannot have that path" in found.warnings[0]
+
+
+def test_further_processes_are_told_that_they_do_not_see_the_data():
+    found = searched(python("sqlite3.connect('a.db')"), RUN + "processes: {worker: python work.py}")
+    assert shown(found.manifest) == ["a.db"]
+    assert "(worker) do not see a.db" in found.warnings[0]
+
+
+NOTES = python("sqlite3.connect('data/a.db')")
+
+
+def test_a_detected_volume_outlasts_deploys_and_settings_until_the_owner_gives_it_up():
+    first, base = deployed(NOTES, RUN)
+    assert deployed(python(""), RUN, base)[0].volumes == first.volumes
+    assert draft_change(base, {"env.A": "1"}, ()).manifest.volumes == first.volumes
+    assert shown(draft_change(base, {"volumes": "{up: up}"}, ()).manifest) == ["data/", "up/"]
+    assert shown(draft_change(base, {"volumes": "{db: {file: data/a.db}}"}, ()).manifest) == ["data/*", "data/a.db"]
+    assert [volume.name for volume in deployed(NOTES, RUN + "volumes: {own: data}", base)[0].volumes] == ["own"]
+    with pytest.raises(UsageError, match="the data of shop in data"):
+        draft_change(base, {"replicas": "2"}, ())
+    assert draft_change(base, {"replicas": "2", "volumes": "{}"}, ()).manifest.volumes == ()
+
+
+def test_a_detected_manifest_does_not_undo_that_the_files_may_go():
+    _, base = deployed(NOTES, RUN + "volumes: {}")
+    assert deployed(NOTES, RUN + "# detected in project abc\n", base)[0].volumes == ()
+
+
+def test_a_detected_folder_in_which_a_later_release_has_files_keeps_only_the_writes():
+    first, base = deployed(NOTES, RUN)
+    second, base = deployed(python("", **{"data/words.txt": ""}), RUN, base)
+    assert (shown(second), second.volumes[0].name) == (["data/*"], first.volumes[0].name)
+    assert deployed(NOTES, RUN, base)[0].volumes == second.volumes
+
+
+def docker(code, steps="WORKDIR /app\nCOPY . .", path="app.py"):
+    return {"Dockerfile": f'FROM python\n{steps}\nCMD ["python", "app.py"]', path: code}
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (docker("sqlite3.connect('data/a.db')", "WORKDIR /app\nCOPY . .\nRUN mkdir ./data"), ["/app/data/"]),
+        (
+            docker("UPLOAD_DIR = 'up'", "COPY src /usr/src/app\nWORKDIR /usr/src/app", "src/app.py"),
+            ["/usr/src/app/up/"],
+        ),
+        (docker("sqlite3.connect(os.getenv('DB', 'a.db'))", "ENV DB=/data/a.db"), ["/data/"]),
+        (docker("sqlite3.connect('/data/db/a.db')", "VOLUME /data"), ["/data/"]),
+        (docker("sqlite3.connect('data/a.db')", "FROM python AS base\nWORKDIR /srv/a\nFROM base"), ["/srv/a/data/"]),
+        (docker("sqlite3.connect('data/a.db')", "COPY . ."), []),
+    ],
+)
+def test_a_folder_for_data_in_a_container_gets_a_volume(files, expected):
+    assert kept(files, "dockerfile: true") == expected
+
+
+@pytest.mark.parametrize(
+    "files",
+    [docker("sqlite3.connect('a.db')"), docker("sqlite3.connect('/data/a.db')", "COPY words.txt /data/")],
+)
+def test_a_container_with_a_database_among_other_files_is_refused_unless_it_states_volumes(files):
+    with pytest.raises(UsageError, match=r"a\.db") as refusal:
+        searched(files, "dockerfile: true")
+    assert "a folder of its own" in refusal.value.hint
+    assert "a.db" in searched(files, "dockerfile: true\nvolumes: {other: /other}").warnings[0]
 
 
 def test_migrations_reach_the_database_on_a_volume():
     stored, migrate = {"volumes": "{db: {file: db.sqlite3}}"}, "python manage.py migrate"
     assert manifest(SITE, stored=stored).command.startswith(migrate)
     files = {**SITE, **blueprint(buildCommand="./build.sh"), "build.sh": f"python manage.py collectstatic\n{migrate}"}
-    assert (manifest(files).release_command, manifest(files, stored=stored).release_command) == ("", migrate)
+    assert manifest(files).release_command == manifest(files, stored=stored).release_command == migrate
+    assert manifest(files, stored={"volumes": "{}"}).release_command == ""
 
     lines = f"command: gunicorn a\nbuild: {migrate}\n"
-    assert f"add `release_command: {migrate}` to app.yaml" in advice(SITE, lines, stored)
+    assert f"add `release_command: {migrate}` to app.yaml" in advice(SITE, lines)
     assert advice(SITE, f"{lines}release_command: {migrate}", stored) == ""
 
     def prisma(build, start="node a.js"):
@@ -202,7 +347,7 @@ def test_a_disk_in_the_project_becomes_a_volume_of_a_new_app():
 def test_another_disk_gets_a_note(mount):
     files = {**PYTHON, **blueprint(disk={"mountPath": mount})}
     assert manifest(files).volumes == ()
-    assert suggested(warnings(files)) == "{data: {path: data}}"
+    assert "'volumes={data: {path: data}}'" in warnings(files)
 
 
 def test_a_private_service_becomes_an_app_without_a_url():

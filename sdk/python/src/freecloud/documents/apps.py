@@ -256,6 +256,7 @@ class App(AppSummary):
     sites: list[Site]  # Its sites at providers
     published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
     volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has none
+    discards_files: NotRequired[bool]  # Present if it has `volumes: {}`, so that the files that it writes may go
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: list[Setting]  # Settings of the current release, with defaults
     removed_settings: list[str]  # Keys that `apps unset` removed, or that `apps set` left empty

@@ -76,6 +76,7 @@ def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
     client = client_of(options)
     request = local.request | {"folders": _given_choices(options, local), "prune": options.prune}
     request |= {"pull": True} if options.pull else {}
+    request |= {"detach_data": True} if options.detach_data else {}
     host = HostFolders(options, client, local)
     request |= {"host_paths": host.paths} if host.paths else {}
     shared = [host.source_named("--share-folder", name) for name in options.share_folder or ()]

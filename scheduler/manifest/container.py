@@ -116,6 +116,8 @@ def check_mounts(top: Section, manifest: Manifest) -> None:
         "files": [path for path, _ in container.files],
         "secret_files": [path for path, _ in container.secret_files],
     }
+    for path in {*paths["volumes"], *paths["mounts"]}.intersection(paths["files"]):
+        paths["files"].remove(path)  # the volume keeps the container's changes to that file
     for key, path in ((key, path) for key, each in paths.items() for path in each):
         if path in seen:
             raise mistake(top.node_of(key), f"two things are mounted at {path}")

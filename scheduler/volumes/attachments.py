@@ -22,7 +22,7 @@ from mesh.errors import ConflictError, FailedError, OutcomeUnknown, UnavailableE
 from mesh.names import NodeId
 from scheduler.agent.assignments import Ledger
 from scheduler.agent.context import RunRole
-from scheduler.agent.replica_files import user_of
+from scheduler.agent.replica_files import ReplicaFolder, user_of
 from scheduler.containers.model import ContainerRun, Mount
 from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes import procfs
@@ -243,11 +243,31 @@ class Attachments:
             (folders.runs / run.run_id).write_text(json.dumps(asdict(run)))
 
         running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
+        contents |= await self._file_copies(request, record)
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
         add = mount_points.with_folders if plan.container is None else _with_mounts
         lock = folders.writer(plan.app) if request.role == "replica" else None
         return lambda launch: replace(add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX)
+
+    async def _file_copies(self, request: AttachRequest, record: AppVolumes) -> dict[str, Path]:
+        """Return the file to mount for each volume that keeps a container's changes to one of its `files`."""
+        plan, copies = request.plan, dict[str, Path]()
+        if plan.container is None or request.work is None:
+            return copies
+        numbers = {path: number for number, (path, _) in enumerate(plan.container.files)}
+        used = {name for run in self.runs.get(record.app, {}).values() for name in run.folders}
+        for mount in (each for each in mounts_of(plan) if each.path in numbers):
+            place = self._places(plan, record)[mount.volume]
+            shipped = ReplicaFolder(request.work.parent).tmp / str(numbers[mount.path])
+            copies[mount.volume], replaced = await self._contents.choose_copy(
+                place, plan, mount.path, shipped, is_mounted=place.content.name in used
+            )
+            if replaced:
+                what = f"release {plan.release} of {plan.app} replaces {mount.path}, which the app had changed"
+                kept = f"that version is {replaced} in the volume {record.app}/{mount.volume}"
+                self._note("volume.file-replaced", f"{what}; {kept}")
+        return copies
 
     async def live(self, app: str) -> list[tuple[VolumeRun, ProcessRun]]:
         """Return the runs that have not ended, and forget the others. The caller holds the app's lock."""
@@ -327,8 +347,9 @@ class Attachments:
 
 def _with_mounts(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]) -> Launch:
     assert isinstance(launch.container, ContainerRun)
-    mounts = (Mount(contents[each.volume], each.path, not each.read_only) for each in mounts_of(plan))
-    return replace(launch, container=replace(launch.container, mounts=(*launch.container.mounts, *mounts)))
+    mounts = {each.path: Mount(contents[each.volume], each.path, not each.read_only) for each in mounts_of(plan)}
+    others = [each for each in launch.container.mounts if each.target not in mounts]
+    return replace(launch, container=replace(launch.container, mounts=(*others, *mounts.values())))
 
 
 def missing_folder(app: str, name: str) -> FailedError:

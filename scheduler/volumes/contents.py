@@ -127,11 +127,11 @@ class Contents:
             return
         if not place.has_owners:
             await self._give_to_containers(place)
-        image = plan.container.image_for(ARCHITECTURES.get(platform.machine(), ""))
-        if image is None:
-            raise FailedError(f"release {plan.release} of {plan.app} has no image for this node's architecture")
-        local, pending = await self._provide(image), await trio.to_thread.run_sync(lambda: place.pending or Pending())
         mount = next(each for each in mounts_of(plan) if each.volume == place.name)
+        if mount.path in dict(plan.container.files):  # `choose_copy` fills it
+            await trio.to_thread.run_sync(place.set_pending, None)
+            return
+        local, pending = await self._image(plan), await trio.to_thread.run_sync(lambda: place.pending or Pending())
         user = plan.container.user or local.config.user
         first = FirstMount(local.image_id, mount.path, user, not mount.read_only, pending.is_foreign, is_mounted)
         job, staging = await self.job(place.folders, has_owners=True), place.folders.staging(place.name, place.folder)
@@ -142,6 +142,28 @@ class Contents:
         is_foreign = pending.is_foreign and has_files and mount.read_only  # a writer decides the owner
         left = None if has_files and not is_foreign else Pending(is_foreign, (*pending.apps, plan.app))
         await trio.to_thread.run_sync(place.set_pending, left)
+
+    async def choose_copy(
+        self, place: Place, plan: ReplicaPlan, path: str, shipped: Path, *, is_mounted: bool
+    ) -> tuple[Path, str]:
+        """Return a volume's copy of one of a container's `files`, and the name of a changed copy that it replaces."""
+        assert plan.container is not None
+        local = await self._image(plan)
+        user = plan.container.user or local.config.user
+        mount = FirstMount(local.image_id, path, user, is_writable=True, is_foreign=False, is_mounted=is_mounted)
+        job = await self.job(place.folders, has_owners=True, name="files")
+        try:
+            name, replaced = await self._tools.choose_copy(job, place.content, shipped, mount)
+        except UsageError as error:
+            raise FailedError(error.what, why=error.why, hint=error.hint, code=BUILD_FAILED) from error
+        return place.content / Path(name).name, replaced
+
+    async def _image(self, plan: ReplicaPlan) -> LocalImage:
+        assert plan.container is not None
+        image = plan.container.image_for(ARCHITECTURES.get(platform.machine(), ""))
+        if image is None:
+            raise FailedError(f"release {plan.release} of {plan.app} has no image for this node's architecture")
+        return await self._provide(image)
 
     async def _give_to_containers(self, place: Place) -> None:
         host, content = await self._host(), place.content

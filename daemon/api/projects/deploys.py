@@ -53,6 +53,7 @@ def _read(wanted: dict[str, Any]) -> ProjectDeployment:
         images={service: digests.split(",") for service, digests in strings_of(wanted, "images").items()},
         prune=bool(wanted.get("prune")),
         pull=bool(wanted.get("pull")),
+        may_detach=bool(wanted.get("detach_data")),
         folder_ids=ids,
         without=wanted.get("without") or (),
         checks_pages=not wanted.get("no_page_check"),

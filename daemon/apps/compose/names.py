@@ -38,6 +38,11 @@ def anonymous_volume(app: str, target: str) -> str:
     return _with_digest(target.rpartition("/")[2], f"anonymous {app} {target}", VOLUME_LENGTH_MAX)
 
 
+def file_volume(app: str, target: str) -> str:
+    """Name the volume that keeps a container's changes to a mounted file."""
+    return _with_digest(target.rpartition("/")[2], f"file {app} {target}", VOLUME_LENGTH_MAX)
+
+
 def secret_name(kind: str, name: str) -> str:
     """Name the app's secret that holds a compose secret or config."""
     words = f"COMPOSE_{kind}_{_slug(name)[:60]}".replace("-", "_").upper()

@@ -46,6 +46,8 @@ class Facts:
     shares: Shares = field(default_factory=dict)
     node: str = ""  # the name of the node that translates
     host_paths: Mapping[str, str] = field(default_factory=dict)  # by a mount's source, if the client is on that node
+    replicas: Mapping[str, int] = field(default_factory=dict)  # by deployed app
+    may_detach: bool = False  # the user has consented to leaving data behind
 
 
 @dataclass(frozen=True, slots=True)

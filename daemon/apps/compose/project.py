@@ -21,6 +21,7 @@ class MountKind(Enum):
     NEW_FOLDER = "new folder"  # a path in the source that is missing or empty
     FOLDER = "folder"  # with content
     FILE = "file"
+    KEPT_FILE = "kept file"  # the volume for the changes to a `FILE` at the same target
 
 
 BIND_KINDS = (MountKind.ELSEWHERE, MountKind.NEW_FOLDER, MountKind.FOLDER, MountKind.FILE)

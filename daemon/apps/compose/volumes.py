@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from daemon.apps.compose.file_mounts import is_scaled, kept_files
 from daemon.apps.compose.keys import EXTENSION
 from daemon.apps.compose.mounts import target_of
-from daemon.apps.compose.names import anonymous_volume, app_name
+from daemon.apps.compose.names import anonymous_volume, app_name, file_volume
 from daemon.apps.compose.nodes import Node
 from daemon.apps.compose.plan import EXTERNAL_PREFIX, Facts, FolderUse, Import, Question
 from daemon.apps.compose.problems import Report
@@ -58,7 +59,8 @@ class VolumePlan:
         self._classify()
         self._owners = self._choose_owners()
         self._check_nesting()
-        self._check_replacements()
+        if not facts.may_detach:
+            self._check_replacements()
         self._check_empty_volumes()
 
     def settings(self, service: Service) -> Settings:
@@ -157,9 +159,6 @@ class VolumePlan:
                 if mount.obstacle:
                     self._report.refuse(node.place, node.key, *mount.obstacle)
                     settled.add(source)
-                elif mount.kind is MountKind.FILE and not mount.read_only:
-                    what = f"{node.text()[:200]} is copied for each run, so the container's changes to it are lost"
-                    self._report.note(node.place, f"{what}; add :ro to confirm that")
         return settled
 
     def _classify(self) -> None:
@@ -174,9 +173,9 @@ class VolumePlan:
                 if each.target not in _taken_paths(service)
             }
             own = (each for each in self._image_volumes(service) if each.target not in inherited)
-            for mount in (*service.mounts, *inherited.values(), *own):
-                if mount.kind in BIND_KINDS and mount.source in settled:
-                    continue
+            listed = [each for each in service.mounts if each.kind not in BIND_KINDS or each.source not in settled]
+            kept = kept_files(service, listed, self._facts, self._report)
+            for mount in (*listed, *kept, *inherited.values(), *own):
                 if mount.kind is MountKind.ANONYMOUS:
                     mount = replace(mount, volume=mount.volume or self._anonymous(service, mount.target))
                     anonymous.setdefault(service.name, []).append(mount)
@@ -199,10 +198,8 @@ class VolumePlan:
         else:
             before = mounted(deployed) if deployed else {}
             paths = {path for path, (_, name) in before.items() if name == self._anonymous(service, path)}
-        replicas = service.overrides.get("replicas") or service.settings.get("replicas")
-        is_scaled = "autoscale" in service.overrides or (replicas is not None and replicas.value not in ("0", "1"))
         for path in sorted(paths - _taken_paths(service)):
-            if is_scaled and not self._holders(self._anonymous(service, path)):
+            if is_scaled(service, self._facts) and not self._holders(self._anonymous(service, path)):
                 what = f"{service.name} has several replicas, so the image's VOLUME {path} is emptied at each restart"
                 self._report.note(service.node.place, what)
             else:
@@ -360,14 +357,14 @@ class VolumePlan:
                     what = f"{mount.target} would be empty, because its data is in the volume {owner}/{old}"
                     hint = (
                         f"to keep it, mount a named volume that has `name: {old}`; "
-                        f"to start empty, run `freecloud apps remove {service.app}` first, which keeps the old volume"
+                        "to start empty, add --detach-data, which keeps the old volume"
                     )
                     self._report.refuse(mount.node.place, mount.node.key, what, hint)
-            elif mount.kind is MountKind.ANONYMOUS:  # the service may have been renamed
+            elif mount.kind in (MountKind.ANONYMOUS, MountKind.KEPT_FILE):  # the service may have been renamed
+                name_volume = anonymous_volume if mount.kind is MountKind.ANONYMOUS else file_volume
                 for app in sorted(self._facts.apps.keys() - self._by_app.keys() - self._project.inactive_apps):
-                    if (old := anonymous_volume(app, mount.target)) in self._existing.get(app, ()):
-                        fresh_start = f"run `freecloud apps remove {app}` first"
-                        self._refuse_orphan(mount.node, app, old, service, fresh_start)
+                    if (old := name_volume(app, mount.target)) in self._existing.get(app, ()):
+                        self._refuse_orphan(mount.node, app, old, service, "add --detach-data")
 
     def _check_empty_volumes(self) -> None:
         """Ask before a mount that may have content under Docker becomes a new volume. That volume is the record."""

@@ -19,7 +19,7 @@ from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_
 from daemon.deploys.projects.imports import import_folder, upload_from_bundle
 from daemon.deploys.projects.plans import CheckedProject, about, check_project
 from daemon.deploys.projects.records import ProjectRecord, read_record, store_record
-from daemon.deploys.projects.releases import Preparation, Prepared, keep_service, release_service
+from daemon.deploys.projects.releases import Preparation, Prepared, keep_service, release_service, replaced_file_notes
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
 from daemon.deploys.projects.switching import start_service
@@ -113,6 +113,8 @@ class _ProjectDeploy:
         _check_folders(self._request, checked)
         require_consent(self._caller, checked.detached)
         self._report.notes = checked.notes
+        for each in prepared.values():
+            self._report.notes += replaced_file_notes(self._services, each)
         self._cautions += [(service, each.warning) for service, each in prepared.items() if each.warning]
         if any(each.is_changed for each in prepared.values()):
             prepared = await self._with_front_pages(await self._save(checked, prepared))

@@ -75,6 +75,8 @@ async def check_project(
     volumes = {app: [each.name for each in record.volumes] for app, record in state.volumes.apps.items()}
     shares, me = services.scheduler.shares(), state.members[services.identity.node_id].name
     facts = Facts(images or {}, volumes, current_manifests(state), request.folders, shares, me, request.host_paths)
+    replicas = {name: app.replicas for name, app in state.apps.items()}
+    facts = replace(facts, replicas=replicas, may_detach=request.may_detach)
     translation = await trio.to_thread.run_sync(translate, request.project, facts)
     apps = {each.service: each for each in translation.apps}
     kept = {each.app for each in translation.apps} | request.project.inactive_apps

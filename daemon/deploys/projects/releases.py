@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from dataclasses import field, replace
 
 from daemon.apps.compose.plan import PlannedApp
+from daemon.apps.compose.volumes import mounted
 from daemon.apps.images.building_context import ATTRIBUTES
 from daemon.apps.projects.archives import is_within, part_of, paths_in
 from daemon.apps.projects.decisions import image_key, is_same_release
@@ -193,6 +194,22 @@ def _is_changed(services: AppComponents, planned: PlannedApp, manifest: Manifest
         or any(secret.updated_ms > current.created_ms for secret in shared)
         or app_secrets_of(services).would_change(app.name, planned.secrets, current.created_ms)
     )
+
+
+def replaced_file_notes(services: AppComponents, prepared: Prepared) -> list[str]:
+    """Say where a service's own changes to its mounted files stay, if this deploy brings edited files."""
+    state, planned = services.ledger.state, prepared.planned
+    app = state.apps.get(planned.app)
+    if app is None or (current := state.releases[app.name, app.current]).bundle == prepared.bundle:
+        return []
+    before = decode_manifest(current.manifest)
+    volumes, files = mounted(before), before.container.files if before.container else ()
+    return [
+        f"{planned.service}: an edit of {source} replaces what the service has written to that file; "
+        f"its version stays in the volume {'/'.join(volumes[target])}"
+        for target, source in files
+        if target in volumes
+    ]
 
 
 async def keep_service(services: AppComponents, prepared: Prepared) -> None:

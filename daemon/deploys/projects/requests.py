@@ -46,6 +46,7 @@ class ProjectDeployment:
     without: Sequence[str] = ()
     host_paths: Mapping[str, str] = field(default_factory=dict)
     pull: bool = False
+    may_detach: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +65,7 @@ class ProjectRequest:
     checks_pages: bool = True
     host_paths: Mapping[str, str] = field(default_factory=dict)  # see `Facts`
     pull: bool = False  # ask the registries, although the services have images for their references
+    may_detach: bool = False  # see `Facts`
 
 
 async def load_request(services: AppComponents, wanted: ProjectDeployment) -> ProjectRequest:
@@ -112,4 +114,5 @@ async def load_request(services: AppComponents, wanted: ProjectDeployment) -> Pr
         wanted.checks_pages,
         host_paths=wanted.host_paths,
         pull=wanted.pull,
+        may_detach=wanted.may_detach,
     )

@@ -42,7 +42,7 @@ class Saved:
 
 @dataclass(frozen=True, slots=True)
 class FirstMount:
-    """A container that is about to mount a new or an imported volume."""
+    """A container that is about to mount a new or an imported volume, or a file from one."""
 
     image_id: str
     path: str

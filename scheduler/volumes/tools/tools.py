@@ -166,6 +166,15 @@ class VolumeTools:
         async with self._workers.start(job, task) as worker:
             return bool(await worker.expect("result"))
 
+    async def choose_copy(self, job: Job, folder: Path, shipped: Path, mount: FirstMount) -> tuple[str, str]:
+        """Return the name of a volume's copy of a shipped file, and that of a changed copy that it replaces, or ""."""
+        what = f"cannot keep the file {mount.path} in its volume"
+        request = {"task": "choose", "folder": str(folder), "shipped": str(shipped), "image": str(IMAGE_FOLDER)}
+        task = Task(what, request | asdict(mount), (shipped,), (folder,), image_id=mount.image_id)
+        async with self._workers.start(job, task) as worker:
+            name, replaced = await worker.expect("result")
+        return name, replaced
+
     async def flatten(self, job: Job, folder: Path) -> None:
         """Give all files of a container's volume to its root, and flush them."""
         task = Task("cannot convert the container's volume", {"task": "flatten", "folder": str(folder)}, (), (folder,))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -28,6 +29,8 @@ class Mesh:
         self.apps: dict[str, Manifest] = {}
         self.volumes: dict[str, set[str]] = {}
         self.images: dict[str, ImageConfig] = {}
+        self.replicas: dict[str, int] = {}
+        self.may_detach = False
 
     def plan(
         self,
@@ -40,7 +43,8 @@ class Mesh:
         """Translate services, each given as its keys or as its `volumes` separated by spaces."""
         keys = {name: {"volumes": each.split()} if isinstance(each, str) else each for name, each in services.items()}
         text = json.dumps({"services": {name: {"image": "x", **each} for name, each in keys.items()}, "volumes": named})
-        return translated(text, files, Facts(self.images, self.volumes, self.apps, folders or {}), **options)
+        facts = Facts(self.images, self.volumes, self.apps, folders or {})
+        return translated(text, files, replace(facts, replicas=self.replicas, may_detach=self.may_detach), **options)
 
     def deploy(self, services: dict[str, Any], *arguments: Any, **options: Any) -> dict[str, dict[str, str]]:
         """Return the APP/VOLUME at each path of each service."""
@@ -67,12 +71,15 @@ def test_the_names_never_change_because_deployed_projects_depend_on_them() -> No
     assert names.named_volume("a" * 31) == "aaaaaaaaaaaaaaaaaaaaaaa-61c60b"
     assert names.folder_volume("blog", "var/data") == "data-b45ce0"
     assert names.anonymous_volume("blog-db", "/var/lib/mysql") == "mysql-ad8a6f"
+    assert names.file_volume("blog-a", "/9") == "9-2ac9a6"
     assert names.app_name("blog", "a" * 40) == "blog-aaaaaaaaaaaaaaaaaaaaaaaaaaaa-bf492d"
 
 
 def test_each_kind_of_mount_becomes_a_volume_or_files() -> None:
     mesh = Mesh()
-    mounts = "one:/1 /2 ./missing:/3 ./empty:/4 /srv/x:/5 ../x:/6 ~/x:/7 ./site:/8:ro ./app.conf:/9 ./app.conf:/10"
+    mounts = (
+        "one:/1 /2 ./missing:/3 ./empty:/4 /srv/x:/5 ../x:/6 ~/x:/7 ./site:/8:ro ./app.conf:/9:ro ./app.conf:/10:ro"
+    )
     volumes = mesh.deploy({"a": mounts})["a"]
     assert len(set(volumes.values())) == 7 and sorted(volumes) == [f"/{n}" for n in range(1, 8)]
     container = mesh.apps["blog-a"].container
@@ -100,6 +107,40 @@ def test_a_mount_that_may_have_content_starts_empty_only_after_an_answer(mount: 
 def test_the_answer_to_start_empty_does_not_ship_or_drop_a_folder_with_content() -> None:
     (question,) = Mesh().plan({"a": "./site:/x"}, NAMED, {"site": FolderUse.EMPTY}).questions
     assert (question.folder, question.volume) == ("site", "")
+
+
+def test_a_writable_file_is_shipped_and_gets_a_volume_in_each_service() -> None:
+    mesh = Mesh()
+    found = mesh.deploy({"a": "one:/x ./app.conf:/app.conf", "b": "one:/x ./app.conf:/app.conf", "c": "./app.conf:/c"})
+    assert found["a"]["/app.conf"] != found["b"]["/app.conf"] and found["b"]["/app.conf"].startswith("blog-a/")
+    assert found["c"] == {"/c": f"blog-c/{names.file_volume('blog-c', '/c')}"}
+    assert [app.paths for app in mesh.last.apps] == [("app.conf",)] * 3
+    assert (mesh.last.questions, mesh.last.notices) == ((), ())
+    assert "add `x-freecloud: {name: blog-c}` to renamed" in mesh.refusal({"renamed": "./app.conf:/c"})
+
+
+@pytest.mark.parametrize("target", ["/c:ro", "/etc/nginx/conf.d/a.conf", "/docker-entrypoint-initdb.d/a.js", "/a.sh"])
+def test_a_file_that_is_only_read_ties_its_service_to_no_node(target: str) -> None:
+    assert Mesh().deploy({"a": {"volumes": [f"./app.conf:{target}"], "scale": 2}}) == {"a": {}}
+
+
+def test_replicas_cannot_have_a_writable_file_unless_they_had_it_before() -> None:
+    mesh, scaled = Mesh(), {"a": {"volumes": ["./app.conf:/c"], "scale": 2}}
+    assert "cannot be kept (add :ro, or run one replica)" in mesh.refusal(scaled)
+    mesh.deploy({"a": "./app.conf:/c:ro"})
+    assert mesh.deploy(scaled) == {"a": {}}
+    mesh.replicas = {"blog-a": 2}  # as after `apps scale`
+    assert mesh.deploy({"a": "./app.conf:/c"}) == {"a": {}}
+
+
+@pytest.mark.parametrize("services", [{"a": "two:/x"}, {"renamed": "/x"}])
+def test_consent_lets_an_edit_leave_a_volume_behind(services: dict[str, str]) -> None:
+    mesh = Mesh()
+    volume = mesh.deploy({"a": "/x"})["a"]["/x"]
+    assert "to start empty, add --detach-data" in mesh.refusal(services)
+    mesh.may_detach = True
+    mesh.deploy(services)
+    assert f"no service mounts the volume {volume} any more" in mesh.last.notices[0]
 
 
 def test_a_group_has_one_owner_and_the_others_mount_its_volumes() -> None:

@@ -107,7 +107,7 @@ WRITERS = {
 }
 """The modules that store secrets, each with a name that it uses."""
 
-NOT_SECRETS = {"pg:", "app:"}
+NOT_SECRETS = {"volume:", "pg:", "app:"}
 
 
 def sources() -> dict[str, str]:

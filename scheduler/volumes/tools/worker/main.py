@@ -39,6 +39,10 @@ def _perform(request: dict[str, Any]) -> Any:
         restore(restic, request["snapshot"], request["into"], request["base"], request["ownership"])
     elif task == "prune":
         _prune(restic, set(request["keep"]))
+    elif task == "choose":
+        from scheduler.volumes.tools.worker import versions
+
+        return versions.choose(request)
     elif task in ("prepare", "flatten"):
         from scheduler.volumes.tools.worker import owners
 

@@ -1,4 +1,4 @@
-"""`freecloud apps packages`: list the conda-forge packages that are locked for an app."""
+"""`freecloud apps packages`: list the packages that are locked for an app."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ def run(options: argparse.Namespace) -> int:
     if options.json:
         output.result(answer)
         return 0
-    if not answer["locks"]:
+    dependencies = answer.get("dependencies", [])  # the node may not be upgraded yet
+    if not answer["locks"] and not dependencies:
         output.note(f"release {answer['release']} of {answer['name']} uses no packages from conda-forge")
     for lock in answer["locks"]:
         lacking = f" without a fitting {' and '.join(lock['runtimes'])}" if lock["runtimes"] else ""
@@ -27,4 +28,7 @@ def run(options: argparse.Namespace) -> int:
         output.table(["package", "version", "build"], rows)
         for warning in lock["warnings"]:
             output.warn(warning)
+    for listed in dependencies:
+        output.line(f"{listed['file']}, on all nodes")
+        output.table(["package", "version"], [[each["name"], each["version"]] for each in listed["packages"]])
     return 0

@@ -1,4 +1,4 @@
-"""The conda-forge packages of apps."""
+"""The locked packages of apps."""
 
 from __future__ import annotations
 
@@ -25,9 +25,24 @@ class PackageLock(TypedDict):
     packages: list[LockedPackage]  # With dependencies, sorted by name
 
 
+class LockedDependency(TypedDict):
+    """One exact package from PyPI or npm."""
+
+    name: str  # Package name; for a nested npm package, its path below node_modules
+    version: str  # Its version; `commit:ID` or `url:VERSION` for a Python package that is not from an index
+
+
+class DependencyLock(TypedDict):
+    """The versions that every node installs for one list of dependencies."""
+
+    file: str  # The list's path in the source, or `build` for what the build command installs with pip
+    packages: list[LockedDependency]  # With dependencies, sorted by name
+
+
 class AppPackages(TypedDict):
     """The locked packages of an app's current release."""
 
     name: str  # App name
     release: int  # Number of the current release
     locks: list[PackageLock]  # Empty if no node has needed a download
+    dependencies: list[DependencyLock]  # Empty before the first build, and if the source has lock files of its own

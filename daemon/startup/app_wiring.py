@@ -24,6 +24,7 @@ from daemon.apps.git.service import GitService
 from daemon.apps.images.preparer import ImagePreparer
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
+from daemon.apps.packages.dependency_locks import FETCH_DEPENDENCIES, TrustedLocks
 from daemon.apps.packages.locks import FETCH_LOCK, Locks
 from daemon.apps.packages.source import package_source
 from daemon.apps.ports.app_access import AppAccess
@@ -315,6 +316,12 @@ class AppServices:
         channel = self._channel = Channel(folders_under(mesh.home.root).packages, mesh.config.network.package_mirror)
         self._locks = Locks(mesh.ledger, channel, lambda node_id: permitted_replicas(mesh.ledger.state, node_id))
         mesh.server.register(FETCH_LOCK, self._locks.serve)
+        self._dependency_locks = TrustedLocks(
+            mesh.ledger,
+            lambda node_id: permitted_replicas(mesh.ledger.state, node_id),
+            lambda plan: self._runner.choose_versions(plan),
+        )
+        mesh.server.register(FETCH_DEPENDENCIES, self._dependency_locks.serve)
         self._runner = self._make_runner(channel)
         self._logs = AppLogs(mesh.home.logs, mesh.peers, self._live_replicas, lambda: mesh.ledger.state)
         self._logs.register(mesh.server)
@@ -385,6 +392,7 @@ class AppServices:
             rng=mesh.rng,
             wait_idle=self._local.wait_idle,
             packages=package_source(lambda: (channel, self._locks.for_plan)),
+            locks=lambda: self._dependency_locks,
             volumes=lambda: self._volumes,
             images=lambda: self._images,
             url_of=lambda app: preferred_url(self._api.services, app),

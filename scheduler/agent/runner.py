@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field
+from functools import partial
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -29,7 +30,7 @@ from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
-from scheduler.agent.context import Bundles, Images, ReplicaContext, Volumes, remove_folder
+from scheduler.agent.context import Bundles, Images, ReplicaContext, Volumes, fetch_source, remove_folder
 from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
@@ -37,6 +38,7 @@ from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import DRAIN_S, VOLUME_DRAIN_S, Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.builds.builder import Builder
+from scheduler.builds.lock_source import LockSource
 from scheduler.builds.toolchain import PackageSource
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.ports import LocalPort
@@ -99,6 +101,7 @@ class Runner:
         images: Returns the node's images. Without it, a container cannot start.
         saved_builds: Tried before packages or dependencies are installed and before a build runs.
         url_of: Returns the value of an app's `url_variable`.
+        locks: Returns the mesh's record of the versions of PyPI and npm packages.
         reported: Returns the replicas that the live nodes report.
     """
 
@@ -121,6 +124,7 @@ class Runner:
         images: Callable[[], Images] | None = None,
         saved_builds: SavedBuilds | None = None,
         url_of: Callable[[str], str] | None = None,
+        locks: Callable[[], LockSource] | None = None,
         reported: Callable[[], Iterable[ReplicaReport]] = tuple,
     ) -> None:
         if source is None:
@@ -137,13 +141,13 @@ class Runner:
         self._stopping: str | None = None
         self._suspended: set[str] = set()  # apps
         self._started = 0
-        key = config.build_name_key
+        builds = packages, saved_builds, config.build_name_key, locks
         self._around = ReplicaContext(
             runtime=runtime,
             sandbox=sandbox,
             folders=folders,
             bundles=bundles,
-            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, packages, saved_builds, key),
+            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, *builds, ledger is not None),
             open_secrets=open_secrets,
             retry_facts=source.retry_facts,
             entitled=self._entitled,
@@ -170,7 +174,7 @@ class Runner:
         async with trio.open_nursery() as nursery, self._source.watch() as changes:
             for replica_id, record in records.items():
                 with Isolation(f"adopting the replica {replica_id}"):
-                    await (self._around.builder.adopt_replica(record.plan) if record else self._forget(replica_id))
+                    await (self._adopt_build(record.plan) if record else self._forget(replica_id))
                 if record is not None:
                     self._begin(nursery, record.plan, record)
             if self._runs is not None:
@@ -180,6 +184,7 @@ class Runner:
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
             nursery.start_soon(self._around.builder.keep_pruned, self._source.apps)
+            nursery.start_soon(self._around.builder.recorder.run)
             task_status.started()
             while True:
                 gone = self._gone  # of any end from here on, though it come before the wait has begun
@@ -206,6 +211,13 @@ class Runner:
         if replica is None or replica.plan.assignment_index != assignment_index or not replica.takes_connections:
             return None
         return replica.visitors_port
+
+    async def _adopt_build(self, plan: ReplicaPlan) -> None:
+        await self._around.builder.adopt_replica(plan, partial(fetch_source, plan, self._around))
+
+    async def choose_versions(self, plan: ReplicaPlan) -> None:
+        """See `Builder.choose_versions`."""
+        await self._around.builder.choose_versions(plan, partial(fetch_source, plan, self._around))
 
     def portable_builds(self) -> dict[str, str]:
         """Return the app of each finished part of a build that a replica uses, by the part's opaque name.

@@ -16,20 +16,22 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from mesh.errors import FailedError, FreecloudError, MissingError
+from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError
 from mesh.faults import Isolation
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, read_built, user_of, write_built
 from scheduler.builds import store
+from scheduler.builds.lock_source import LockSource, refresh_id
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import PackageSource, Restore, Toolchain, load_toolchain
+from scheduler.builds.version_recorder import VersionRecorder
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import LogPosition, log_path
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.runtime import NodeAppLimits, Runtime
-from scheduler.runtimes.sandbox import Sandbox
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 
 if TYPE_CHECKING:
     from scheduler.builds.portable import PortableBuilds, SavedBuilds
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 PRUNE_EVERY_S = 3600.0
 FOLLOW_EVERY_S = 0.2
 ATTEMPTS_MAX = 3
+RESTARTS_MAX = 10  # each list of dependencies can lose one race for its lock
 GIVEN_SECRETS = (DATABASE, BUCKET_KEY)
 BUILDS_AT_ONCE = max(2, int(node_capacity().cpus) // 2)
 
@@ -81,6 +84,8 @@ class Builder:
     Args:
         saved: Tried before anything is installed or built.
         name_key: See `PortableBuilds`.
+        locks: Returns the mesh's dependency locks. Without it, each build chooses its own versions.
+        is_trusted: The node may record the versions of results that it has already.
     """
 
     def __init__(
@@ -93,7 +98,11 @@ class Builder:
         packages: PackageSource | None = None,
         saved: SavedBuilds | None = None,
         name_key: bytes = b"",
+        locks: Callable[[], LockSource] | None = None,
+        is_trusted: bool = False,
     ) -> None:
+        self._locks = locks
+        self.recorder = VersionRecorder(folders, allowance, locks if is_trusted else None, self._using)
         self._packages = packages
         self._saved, self._name_key = saved, name_key
         self._loaded_portable: PortableBuilds | None = None
@@ -121,6 +130,7 @@ class Builder:
             FailedError: With the code BUILD_FAILED if the release is at fault.
         """
         if (built := await trio.to_thread.run_sync(self._already_provided, plan, folder)) is not None:
+            self.recorder.record_soon(plan, fetch)
             return built
         on_stage(INSTALLING)
         log = log_path(self._folders.logs, plan.app, plan.replica_id)
@@ -131,7 +141,16 @@ class Builder:
                 built = await self._restore_or_build(portable, plan, log, fetch, on_stage)
                 await portable.add_replica(plan.replica_id, built)
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
+            self.recorder.record_soon(plan, fetch)
             return built
+
+    async def choose_versions(self, plan: ReplicaPlan, fetch: Fetch) -> None:
+        """Build a release for an untrusted node, so that the mesh has its locks. Raises like `provide`."""
+        if self._sandbox.rung is SandboxLevel.NONE:
+            raise RefusedError("this node has no sandbox, so it installs no packages for other nodes")
+        log = AppBuilds(self._folders, plan.app).choice_log
+        async with self._using(plan.app), self._using(plan.main_app or plan.app):
+            await self._obtain(plan, log, log, fetch, lambda stage: None)
 
     async def _find_or_build(
         self, plan: ReplicaPlan, log: Path, fetch: Fetch, on_stage: Callable[[str], None]
@@ -148,8 +167,10 @@ class Builder:
         while True:
             inputs = await self._inputs(raised, runtime_log)
             inputs.log = runtime_log = log
-            if (built := await self._result(raised, inputs.key)) is not None:
-                return built, False
+            while (built := await self._result(raised, inputs.key)) is not None:
+                if not await self.recorder.contradicts(raised, built, fetch):
+                    return built, False
+                inputs.key = store.digest(inputs.key)  # a replica may still use that result
             try:
                 return await self._build_once(raised, inputs, fetch, on_stage), True
             except FailedError:
@@ -192,8 +213,9 @@ class Builder:
         portable = self._portable()
         return None if portable is None else partial(portable.restore_part, plan.app, log)
 
-    async def adopt_replica(self, plan: ReplicaPlan) -> None:
-        """List the build of a replica that an earlier daemon prepared in `portable_builds`."""
+    async def adopt_replica(self, plan: ReplicaPlan, fetch: Fetch) -> None:
+        """List the build of a replica that an earlier daemon prepared in `portable_builds`, and record its versions."""
+        self.recorder.record_soon(plan, fetch)
         if plan.has_build and (portable := self._portable()) is not None:
             built = await trio.to_thread.run_sync(read_built, self._folders.apps / plan.replica_id)
             if built is not None and built.key:
@@ -201,6 +223,7 @@ class Builder:
 
     def forget_replica(self, replica_id: str) -> None:
         """Release the build of a replica that has ended."""
+        self.recorder.forget(replica_id)
         if self._loaded_portable is not None:
             self._loaded_portable.remove_replica(replica_id)
         self.prune_soon()
@@ -335,7 +358,7 @@ class Builder:
     async def _inputs(self, plan: ReplicaPlan, log: Path) -> _Inputs:
         tools = await self._toolchain(plan, log) if plan.packages else Toolchain()
         values = await self._own_secrets(plan)
-        key = self._digest(plan, values, *filter(None, [tools.name]))
+        key = self._digest(plan, values, *filter(None, [tools.name, refresh_id(plan.packages)]))
         # Settings modules expect DATABASE_URL and the bucket's variables to be set. They do not affect the result.
         if plan.build and (given := tuple(name for name in plan.secrets if name.startswith(GIVEN_SECRETS))):
             values |= await self._open_secrets(given)
@@ -381,21 +404,36 @@ class Builder:
                 return built
             if turns.failure is not None and turns.failure is not earlier and turns.failure[0] == key:
                 raise FailedError(turns.failure[1].what, hint=turns.failure[1].hint, code=BUILD_FAILED)
-            builds = AppBuilds(self._folders, plan.app)
-            await self._runtime.abandon(builds.run)
-            await trio.to_thread.run_sync(_clear, builds, key)
-            on_stage(FETCHING)
-            await fetch(builds.source(key))
-            on_stage(INSTALLING)
             try:
-                async with self._slots:
-                    return await self._build(plan, builds, inputs)
+                return await self._build_until_agreed(plan, inputs, fetch, on_stage)
             except FailedError as error:
                 if error.stable_code == BUILD_FAILED:
                     turns.failure = (key, error)
                 raise
 
+    async def _build_until_agreed(
+        self, plan: ReplicaPlan, inputs: _Inputs, fetch: Fetch, on_stage: Callable[[str], None]
+    ) -> Built:
+        """Build from a fresh source, and again if another node has recorded other versions meanwhile."""
+        from scheduler.builds.build_locks import SupersededError
+
+        builds, restarts = AppBuilds(self._folders, plan.app), 0
+        while True:
+            await self._runtime.abandon(builds.run)
+            await trio.to_thread.run_sync(_clear, builds, inputs.key)
+            on_stage(FETCHING)
+            await fetch(builds.source(inputs.key))
+            on_stage(INSTALLING)
+            try:
+                async with self._slots:
+                    return await self._build(plan, builds, inputs)
+            except SupersededError:
+                if restarts == RESTARTS_MAX:
+                    raise
+                restarts += 1
+
     async def _build(self, plan: ReplicaPlan, builds: AppBuilds, inputs: _Inputs) -> Built:
+        from scheduler.builds.build_locks import BuildLocks
         from scheduler.builds.needed_versions import learn_from_failure
         from scheduler.builds.output import BuildLog
         from scheduler.builds.steps import run_steps
@@ -405,8 +443,9 @@ class Builder:
             source, node = builds.source(inputs.key), (self._runtime, self._sandbox, self._allowance)
             restore = self._restorer(plan, inputs.log)
             workspace = Workspace(plan, builds, source, *node, log, inputs.secret_values, inputs.tools, restore)
+            locks = BuildLocks(plan, None if self._locks is None else self._locks(), log)
             try:
-                return await run_steps(workspace, inputs.key)
+                return await run_steps(workspace, locks, inputs.key)
             except FailedError as error:
                 if plan.raises_versions and error.stable_code == BUILD_FAILED:
                     await trio.to_thread.run_sync(learn_from_failure, workspace)

@@ -7,7 +7,7 @@ import os
 import posixpath
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from urllib.parse import urlsplit
 
@@ -15,8 +15,11 @@ import trio
 
 from mesh.errors import FailedError
 from scheduler.builds import node_cache
+from scheduler.builds.build_locks import BuildLocks
 from scheduler.builds.fetched_tools import fetch_tool
+from scheduler.builds.lock_source import refresh_id
 from scheduler.builds.node_project import MANAGERS, NodeProject, declared_manager, manager_package, read_node_project
+from scheduler.builds.node_versions import WRITES_LOCK, NodeList, lists_of_project, locked_install, record_reused
 from scheduler.builds.own_versions import node_version
 from scheduler.builds.programs import SYSTEM_PATH
 from scheduler.builds.workspace import Workspace, build_error
@@ -47,8 +50,12 @@ _OUTDATED_LOCK = re.compile(
 )
 
 
-async def install_node(workspace: Workspace, install: str) -> None:
-    """Install node_modules beside package.json. The node's own package manager is used if it can read the project."""
+async def install_node(workspace: Workspace, locks: BuildLocks, lists: Sequence[NodeList], install: str) -> None:
+    """Install node_modules beside package.json. The node's own package manager is used if it can read the project.
+
+    Args:
+        lists: Every package.json of the release.
+    """
     project = await trio.to_thread.run_sync(read_node_project, workspace.source, install)
     if not workspace.has_program("node"):
         raise build_error(f"{install} needs node, which this node does not have; {_ADD_NODE}")
@@ -57,29 +64,37 @@ async def install_node(workspace: Workspace, install: str) -> None:
         await _fetch_manager(workspace, project, project.manager)
     await _fetch_other_managers(workspace, project)
     try:
-        await _install_with_any_version(workspace, project, install, is_own=is_own)
+        await _install_with_any_version(workspace, locks, lists, project, install, is_own=is_own)
     except FailedError as error:
         is_outdated = error.stable_code == BUILD_FAILED and any(map(_OUTDATED_LOCK.search, workspace.log.recent))
         if not (is_outdated and workspace.plan.raises_versions):
             raise
         workspace.log.note(
             f"{project.folder / project.lock} does not match package.json, so the versions that it lacks are chosen "
-            f"now; to fix them, run `{project.manager} install` and commit the file"
+            f"once for the mesh; to choose them yourself, run `{project.manager} install` and commit the file"
         )
-        await _install(workspace, replace(project, is_frozen=False), install)
+        await _install(workspace, locks, lists, replace(project, is_frozen=False), install)
 
 
-async def _install_with_any_version(workspace: Workspace, project: NodeProject, install: str, *, is_own: bool) -> None:
+async def _install_with_any_version(
+    workspace: Workspace,
+    locks: BuildLocks,
+    lists: Sequence[NodeList],
+    project: NodeProject,
+    install: str,
+    *,
+    is_own: bool,
+) -> None:
     """Install, and try again with a downloaded package manager if the node's own is of the wrong version."""
     try:
-        await _install(workspace, project, install)
+        await _install(workspace, locks, lists, project, install)
     except FailedError as error:
         is_unfit = is_own and project.manager != "npm" and any(map(_WRONG_VERSION.search, workspace.log.recent))
         if error.stable_code != BUILD_FAILED or not is_unfit:
             raise
         workspace.log.note(f"this node's {project.manager} cannot install the project")
         await _fetch_manager(workspace, project, project.manager)
-        await _install(workspace, project, install)
+        await _install(workspace, locks, lists, project, install)
 
 
 async def fetch_build_managers(workspace: Workspace) -> None:
@@ -163,7 +178,9 @@ def berry_settings(variables: Mapping[str, str], npm: Mapping[str, str], configu
     return {name: value for name, value in settings.items() if value}
 
 
-async def _install(workspace: Workspace, project: NodeProject, install: str) -> None:
+async def _install(
+    workspace: Workspace, locks: BuildLocks, lists: Sequence[NodeList], project: NodeProject, install: str
+) -> None:
     """Install the dependencies or copy them from the last install, and then run the project's own scripts."""
     builds, source, folder = workspace.builds, workspace.source, str(project.folder)
     command = [project.manager, *project.arguments]
@@ -173,21 +190,29 @@ async def _install(workspace: Workspace, project: NodeProject, install: str) -> 
     variables = workspace.install_variables(project.configuration)
     if project.manager == "bun":
         variables = _bun_settings(workspace) | variables
+    unlocked = [] if project.lock and project.is_frozen else lists_of_project(lists, project.folder)
+
+    async def run_install(shell: tuple[str, ...]) -> None:
+        settings = WRITES_LOCK.get(project.manager, {}) if unlocked else {}
+        async with locked_install(workspace, locks, unlocked):
+            await workspace.run("install", title, (*shell, folder, *command), variables | settings)
+
     if project.manager == "bun" or install != workspace.plan.node_lists[0]:  # a node saves one install for each app
-        await workspace.run("install", title, (*IN_FOLDER, folder, *command), variables)
+        await run_install(IN_FOLDER)
         return
     reuse = await trio.to_thread.run_sync(_plan_reuse, workspace, project, command, variables)
     if isinstance(reuse, str):
-        await workspace.run("install", title, (*IN_FOLDER, folder, *command), variables)
+        await run_install(IN_FOLDER)
         workspace.log.note(f"{NOT_SAVED}{reuse}")
     elif await trio.to_thread.run_sync(node_cache.restore, builds, source, reuse, workspace.owner):
         workspace.log.skipped(title)
+        await record_reused(workspace, locks, unlocked)
     else:
         shell = IN_FOLDER
         if reuse.scripts:
             await trio.to_thread.run_sync(_write_without_scripts, workspace, project, reuse.scripts)
             shell = ("/bin/sh", "-c", WITH_PACKAGE)
-        await workspace.run("install", title, (*shell, folder, *command), variables)
+        await run_install(shell)
         if reason := await trio.to_thread.run_sync(node_cache.save, builds, source, reuse, workspace.owner):
             workspace.log.note(f"{NOT_SAVED}{reason}")
     for script in () if isinstance(reuse, str) else reuse.scripts:
@@ -228,6 +253,10 @@ def _plan_reuse(
         "node": [node_version(workspace), workspace.tools.name],
         "manager": [str(own), os.stat(own).st_mtime_ns if own else 0, *map(str, workspace.fetched)],  # noqa: PTH116
     }
+    if refreshed := refresh_id(workspace.plan.packages):
+        settings["refreshed"] = [refreshed]
+    if not project.lock and re.search(r"package-lock|lockfile|save *=", project.configuration):
+        settings["locked"] = []  # the copy of an install that obeyed these settings has no lock file to record
     return node_cache.plan_reuse(workspace.source, project, settings)
 
 

@@ -6,14 +6,19 @@ import posixpath
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import field
+from functools import partial
 from pathlib import Path, PurePosixPath
 
 import trio
 
+from consensus.ledger.features.packages import DependencyLock
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
+from scheduler.builds.build_locks import BuildLocks
 from scheduler.builds.fetched_tools import create_shared_folder, seal_shared_folder
+from scheduler.builds.lock_source import refresh_id
 from scheduler.builds.pyproject import locked_versions, read_project
+from scheduler.builds.python_versions import constraints, install_list, installed_versions, recorded_commits
 from scheduler.builds.store import digest, older_venv
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED
@@ -127,23 +132,33 @@ def _read_pyproject(source: Path, install: str) -> Requirements:
     return found
 
 
-async def install_python(workspace: Workspace, install: str, key: str, *, with_pip: bool) -> PythonEnvironment:
-    """Create the app's environment, or reuse one that was made from the same requirements.
+async def install_python(
+    workspace: Workspace, locks: BuildLocks, install: str, key: str, *, with_pip: bool
+) -> PythonEnvironment:
+    """Create the app's environment, or reuse one with the same requirements and the recorded versions.
 
     Args:
         install: The file to install from; "" for an empty environment.
         key: The build's key, which names a private environment. The caller seals that one after the build.
         with_pip: Make a private environment that has pip in it.
     """
-    python = str(workspace.python)
-    wanted = await trio.to_thread.run_sync(read_requirements, workspace.source, install) if install else Requirements()
+    python, source = str(workspace.python), workspace.source
+    wanted = await trio.to_thread.run_sync(read_requirements, source, install) if install else Requirements()
     variables = workspace.install_variables(*wanted.texts)
     variables = {name: value for name, value in variables.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     relevant = relevant_variables(workspace, variables, wanted.texts)
+    if refreshed := refresh_id(workspace.plan.packages):
+        relevant.append(("refreshed", refreshed))
+    describe = partial(install_list, workspace.plan, source, wanted.texts, uses_source=wanted.uses_source)
+    listed = await trio.to_thread.run_sync(describe)
+    lock = await locks.find(listed) if listed else None
     is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
     venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
-    if older := await trio.to_thread.run_sync(_older_environment, workspace, install):
+    older = await trio.to_thread.run_sync(_older_environment, workspace, install)
+    if older is not None and not await _contradicts(workspace, older, lock):
         venv, is_private = older, False
+    elif lock is not None and not is_private and await _contradicts(workspace, venv, lock):
+        venv = workspace.builds.venv(digest(venv.name, lock.versions))  # a replica may still use the other one
     if not is_private:
         variables["HOME"] = str(workspace.tmp)  # a later build reuses the environment, but not this source
     script = ("/bin/sh", "-c", SCRIPT, "sh", python, str(venv))
@@ -153,13 +168,47 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
         workspace.log.skipped(title)
     else:
         arguments = await trio.to_thread.run_sync(_prepare, workspace, venv, wanted, install)
+        if lock is not None:
+            title += " and those that the mesh has recorded" if wanted.lock else ", with the recorded versions"
+            arguments += ["-c", str(await write_constraints(workspace, lock))]
         command = (*script, "with-pip" if with_pip else "new", *arguments)
-        await workspace.run("install", title, command, variables, writable=[venv])
+        with locks.following([lock]):
+            await workspace.run("install", title, command, variables, writable=[venv])
+            if lock is not None:
+                await _install_commits(workspace, script, lock, wanted, variables, venv)
         if not is_private:
             await trio.to_thread.run_sync(seal_shared_folder, venv, workspace.owner)
+    if listed is not None:
+        await locks.record(listed, await trio.to_thread.run_sync(installed_versions, venv))
     if wanted.project and await _install_project(workspace, script, wanted.project, variables, venv):
         return PythonEnvironment(venv, is_private, (*wanted.import_path, PROJECT_FOLDER), (f"{PROJECT_FOLDER}/bin",))
     return PythonEnvironment(venv, is_private, tuple(wanted.import_path), ())
+
+
+async def write_constraints(workspace: Workspace, lock: DependencyLock) -> Path:
+    return await trio.to_thread.run_sync(workspace.write_temporary, "recorded-versions.txt", constraints(lock.versions))
+
+
+async def _contradicts(workspace: Workspace, venv: Path, lock: DependencyLock | None) -> bool:
+    """Check whether a finished environment has other versions than the recorded ones."""
+    if lock is None or not await workspace.can_reuse(venv):
+        return False
+    return bool(lock.conflicts(await trio.to_thread.run_sync(installed_versions, venv)))
+
+
+async def _install_commits(
+    workspace: Workspace,
+    script: tuple[str, ...],
+    lock: DependencyLock,
+    wanted: Requirements,
+    variables: dict[str, str],
+    venv: Path,
+) -> None:
+    """Replace the packages from a branch that has moved since they were recorded."""
+    if text := await trio.to_thread.run_sync(recorded_commits, venv, lock.versions, wanted.texts):
+        path = await trio.to_thread.run_sync(workspace.write_temporary, "recorded-commits.txt", text)
+        command = (*script, "existing", "--no-deps", "--force-reinstall", "-r", str(path))
+        await workspace.run("install", "Installing the recorded commits", command, variables, writable=[venv])
 
 
 def relevant_variables(
@@ -175,7 +224,7 @@ def relevant_variables(
 def _older_environment(workspace: Workspace, install: str) -> Path | None:
     """Return the environment that a version without builds made, so that an upgrade installs nothing again."""
     plan, interpreter = workspace.plan, workspace.sandbox.interpreter.path
-    if plan.build or workspace.tools.name:
+    if plan.build or workspace.tools.name or refresh_id(plan.packages):
         return None
     return older_venv(workspace.source / install, plan.bundle, workspace.builds.folders, interpreter)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
@@ -11,10 +13,12 @@ from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import SOURCE, Built, python_variables, write_built
+from scheduler.builds.build_locks import BuildLocks, DependencyList
 from scheduler.builds.fetched_tools import seal_shared_folder
 from scheduler.builds.language_settings import configure_languages
 from scheduler.builds.needed_versions import check_engines
 from scheduler.builds.node_install import fetch_build_managers, install_node
+from scheduler.builds.node_versions import INSTALLS_PACKAGES, WRITES_LOCK, NodeList, locked_install, read_node_lists
 from scheduler.builds.python_install import (
     USES_PIP,
     USES_UV,
@@ -22,19 +26,23 @@ from scheduler.builds.python_install import (
     build_calls,
     editable_paths,
     install_python,
+    write_constraints,
 )
+from scheduler.builds.python_versions import build_list, installed_versions
+from scheduler.builds.result_locks import save_installed
 from scheduler.builds.trees import seal
 from scheduler.builds.uv_install import install_uv
-from scheduler.builds.workspace import FILES_MAX, Workspace, build_error
+from scheduler.builds.workspace import FILES_MAX, Workspace, build_error, read_source_file
 
 TITLE_CHARACTERS_MAX = 200
 
 
-async def run_steps(workspace: Workspace, key: str) -> Built:
+async def run_steps(workspace: Workspace, locks: BuildLocks, key: str) -> Built:
     """Install, build, and record the result.
 
     Raises:
         FailedError: With the code BUILD_FAILED if the release is at fault.
+        SupersededError: See `BuildLocks.record`.
     """
     plan, source = workspace.plan, workspace.source
     for file in filter(None, (plan.install, *plan.also_install)):
@@ -42,6 +50,8 @@ async def run_steps(workspace: Workspace, key: str) -> Built:
             hint = f"check `{'install' if file == plan.install else 'also_install'}` in app.yaml"
             raise build_error(f"install file {file} not found in the source of {plan.app}", hint)
     with_pip = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_PIP)
+    pip_list = await trio.to_thread.run_sync(build_list, plan, source) if with_pip else None
+    node_lists, left_to_scripts = await trio.to_thread.run_sync(_node_lists, workspace)
     before = await trio.to_thread.run_sync(measure, (source,))
     try:
         await trio.to_thread.run_sync(workspace.create)
@@ -51,26 +61,68 @@ async def run_steps(workspace: Workspace, key: str) -> Built:
             is_private = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_UV)
             python = await install_uv(workspace, key, with_pip=with_pip, is_private=is_private)
         elif (plan.install and not plan.installs_node) or with_pip:
-            python = await install_python(workspace, "" if plan.installs_node else plan.install, key, with_pip=with_pip)
-        for file in plan.node_lists:
-            await install_node(workspace, file)
-        if not plan.installs_node:
-            await fetch_build_managers(workspace)
-        if plan.node_lists and plan.raises_versions:
-            await trio.to_thread.run_sync(check_engines, workspace)
-        if plan.build:
-            await _run_build(workspace, python, key)
+            install = "" if plan.installs_node else plan.install
+            python = await install_python(workspace, locks, install, key, with_pip=with_pip)
+        async with locked_install(workspace, locks, left_to_scripts, only_installs=False):
+            for file in plan.node_lists:
+                await install_node(workspace, locks, node_lists, file)
+            if not plan.installs_node:
+                await fetch_build_managers(workspace)
+            if plan.node_lists and plan.raises_versions:
+                await trio.to_thread.run_sync(check_engines, workspace)
+            if plan.build:
+                settings = WRITES_LOCK["npm"] if left_to_scripts else {}
+                await _run_locked_build(workspace, locks, python, key, pip_list, settings)
+        await trio.to_thread.run_sync(save_installed, source.parent, locks.installed)
         return await trio.to_thread.run_sync(_finish, workspace, python, key, before)
     finally:
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(_clean_up, workspace)
 
 
-async def _run_build(workspace: Workspace, python: PythonEnvironment | None, key: str) -> None:
+def _node_lists(workspace: Workspace) -> tuple[list[NodeList], list[NodeList]]:
+    """Return the source's package.json files, and those without a lock file that a command or script may install."""
+    plan, source = workspace.plan, workspace.source
+    if not plan.node_lists and not re.search(r"npm|yarn|\.sh\b", plan.build):
+        return [], []
+    lists = read_node_lists(source, plan.node_lists)
+    unlocked = [each for each in lists if each.listed.needs_build and not each.shipped]
+    # A script of package.json may install too, as in "postinstall": "cd client && npm install".
+    texts = (read_source_file(source, each.listed.title) or "" for each in lists)
+    if build_calls(source, plan.build, INSTALLS_PACKAGES) or any(map(INSTALLS_PACKAGES.search, texts)):
+        return lists, unlocked
+    return lists, []
+
+
+async def _run_locked_build(
+    workspace: Workspace,
+    locks: BuildLocks,
+    python: PythonEnvironment | None,
+    key: str,
+    pip_list: DependencyList | None,
+    npm_settings: Mapping[str, str],
+) -> None:
+    """Run the build command, and keep what it installs with pip to the recorded versions."""
+    settings = dict(npm_settings)
+    lock = await locks.find(pip_list) if pip_list else None
+    if lock is not None:
+        recorded = (await write_constraints(workspace, lock)).as_uri()  # a path could contain a space
+        for name in ("PIP_CONSTRAINT", "UV_CONSTRAINT"):
+            own = dict(workspace.plan.environment).get(name) or workspace.owner_variables.get(name, "")
+            settings[name] = f"{own} {recorded}".strip()
+    with locks.following([lock], only_installs=False):
+        await _run_build(workspace, python, key, settings)
+    if pip_list is not None and python is not None:
+        await locks.record(pip_list, await trio.to_thread.run_sync(installed_versions, python.venv))
+
+
+async def _run_build(
+    workspace: Workspace, python: PythonEnvironment | None, key: str, settings: Mapping[str, str]
+) -> None:
     plan, source = workspace.plan, workspace.source
     built = _describe(workspace, python, key)
     path = [source / folder for folder in built.programs]
-    variables = {**dict(plan.environment), **workspace.secret_values}
+    variables = {**dict(plan.environment), **workspace.secret_values, **settings}
     readable, writable = list[Path](), list[Path]()
     if python is not None:
         path.insert(0, python.venv / "bin")

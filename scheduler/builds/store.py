@@ -6,6 +6,7 @@
     builds/APP/tools/KEY/               a package manager such as uv or pnpm, which replicas share read-only
     builds/APP/modules/                 the last Node.js install; see `scheduler.builds.node_cache`
     builds/APP/early/                   the log of a build that no replica has asked for yet
+    builds/APP/choice/                  the log of the builds that chose versions for untrusted nodes
     builds/APP/scratch/                 temporary files of the build in progress
     builds/APP/restoring/               saved builds that are being unpacked; see `scheduler.builds.portable`
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
@@ -92,6 +93,10 @@ class AppBuilds:
     @property
     def early_log(self) -> Path:
         return self.path / "early" / "output.log"
+
+    @property
+    def choice_log(self) -> Path:
+        return self.path / "choice" / "output.log"
 
     @property
     def tools(self) -> Path:

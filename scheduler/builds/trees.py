@@ -8,7 +8,9 @@ No function follows a symbolic link, and every one blocks.
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
+import re
 import shutil
 import stat
 from pathlib import Path
@@ -117,3 +119,20 @@ def _copy_file(source: str, target: str) -> None:
             writer.flush()
         os.fchmod(writer.fileno(), stat.S_IMODE(status.st_mode))
         os.utime(writer.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))  # bytecode caches compare these
+
+
+def file_hash(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def hash_files(source: Path, pattern: re.Pattern[str]) -> dict[str, str]:
+    """Hash the regular files outside node_modules whose paths in the source contain a pattern, in order of path."""
+    hashes = {}
+    for folder, folders, files in os.walk(source):
+        folders[:] = [name for name in folders if name != "node_modules"]
+        for path in (Path(folder, name) for name in files):
+            name = str(path.relative_to(source))
+            if pattern.search(name) and stat.S_ISREG(path.lstat().st_mode):
+                hashes[name] = file_hash(path)
+    return dict(sorted(hashes.items()))

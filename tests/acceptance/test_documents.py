@@ -270,6 +270,8 @@ NEVER_MET = {
     "Job",
     "Keepalived",
     "LevelHold",
+    "DependencyLock",
+    "LockedDependency",
     "LockedPackage",
     "LostObject",
     "Observed",

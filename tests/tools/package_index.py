@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import io
 import json
 import tarfile
@@ -42,20 +43,20 @@ def main():
 NPM_PACKAGE = {"name": "greeting", "version": "1.0.0", "bin": {"greet": "greet.js"}}
 
 
-def npm_tarball() -> bytes:
+def npm_tarball(version: str = "1.0.0") -> bytes:
     """Make an npm package with a module, and a `greet` program that writes built.txt."""
     files = {
-        "package.json": json.dumps(NPM_PACKAGE),
+        "package.json": json.dumps(NPM_PACKAGE | {"version": version}),
         "index.js": "module.exports = 'hello from npm';",
         "greet.js": "#!/usr/bin/env node\nrequire('fs').writeFileSync('built.txt', 'built by greet');",
     }
     content = io.BytesIO()
-    with tarfile.open(fileobj=content, mode="w:gz") as archive:
+    with tarfile.open(fileobj=content, mode="w") as archive:
         for name, text in files.items():
             entry = tarfile.TarInfo(f"package/{name}")
             entry.size = len(text)
             archive.addfile(entry, io.BytesIO(text.encode()))
-    return content.getvalue()
+    return gzip.compress(content.getvalue(), mtime=0)  # a lock file has its hash
 
 
 class PackageIndex(ThreadingHTTPServer):
@@ -74,6 +75,21 @@ class PackageIndex(ThreadingHTTPServer):
             **{f"/simple/greeting/{name}": content for name, content in wheels.items()},
             "/npm/greeting": json.dumps(packument).encode(),
             "/npm/greeting.tgz": npm_tarball(),
+        }
+
+    def offer(self, *versions: str) -> None:
+        """Serve only these versions, such as "1.1.0", to pip and to npm. The last one is the latest."""
+        wheels = {f"greeting-{version}-py3-none-any.whl": wheel(version) for version in versions}
+        releases = {
+            version: {**NPM_PACKAGE, "version": version, "dist": {"tarball": f"{self.npm_url}greeting-{version}.tgz"}}
+            for version in versions
+        }
+        packument = {"name": "greeting", "dist-tags": {"latest": versions[-1]}, "versions": releases}
+        self.files = {
+            "/simple/greeting/": "".join(f'<a href="{name}">{name}</a>' for name in wheels).encode(),
+            **{f"/simple/greeting/{name}": content for name, content in wheels.items()},
+            "/npm/greeting": json.dumps(packument).encode(),
+            **{f"/npm/greeting-{version}.tgz": npm_tarball(version) for version in versions},
         }
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.features.packages import LOCKS, PackageLock, PutLock, for_packages
+from consensus.ledger.features.packages import LOCKS, UNUSED_MS, PackageLock, PutLock, for_packages
 from consensus.ledger.records import Assignment
 from daemon.apps.packages.channel import PLATFORMS, RESOLVE_S, Channel
 from daemon.base.clock import deadline_in, wall_ms
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
 COMMIT_S = 30.0
 WAIT_S = 2 * RESOLVE_S + COMMIT_S
 PEERS_ASKED = 3
-
-UNUSED_MS = 3600 * 1000
-"""A deploy makes its lock before its release, so a lock that no release uses is kept for this long."""
 
 
 @LOCKS.message("packages.fetch-lock")

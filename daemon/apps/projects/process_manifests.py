@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from consensus.ledger.records import Release
+from scheduler.builds.lock_source import refresh_id
 from scheduler.manifest import container
 from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.app_yaml import AppYaml
@@ -54,6 +55,7 @@ def matches(release: Release, main: Release) -> bool:
         (own.main_app, release.bundle) == (main.app, main.bundle)
         and image_digests(own) == image_digests(wanted)
         and (not wanted.packages or not own.packages or own.packages.lock_id == wanted.packages.lock_id)
+        and (not own.has_build or refresh_id(own.packages) == refresh_id(wanted.packages))
         and (file := process_files(wanted, AppYaml(main.manifest_text)).get(release.app)) is not None
         and release.manifest_text == file.text
     )

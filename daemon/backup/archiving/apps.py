@@ -20,7 +20,17 @@ from mesh.errors import DamagedError, UnavailableError
 if TYPE_CHECKING:
     from daemon.documents.apps import AppSummary
 
-KINDS = ("secret", "bucket_settings", "package_lock", "release", "domain", "site", "remote", "old_nodes")
+KINDS = (
+    "secret",
+    "bucket_settings",
+    "package_lock",
+    "dependency_lock",
+    "release",
+    "domain",
+    "site",
+    "remote",
+    "old_nodes",
+)
 """The entries that the daemon restores from their headers. A `bundle` entry has a release's source as its body."""
 
 SOURCE_S = 660.0

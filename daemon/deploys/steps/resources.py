@@ -15,6 +15,7 @@ from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
+from scheduler.builds.lock_source import REFRESHED
 from scheduler.manifest.manifest import Manifest, Packages, decode_manifest
 from scheduler.shared_databases import engine_warnings
 
@@ -75,13 +76,18 @@ async def lock_packages(services: AppComponents, manifest: Manifest, emit: Emit[
 
     The manifest's `packages` are resolved at once, so that a mistake in them creates no release.
     """
-    if not manifest.packages:
+    if not manifest.has_build:
         return ""
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    state = services.ledger.state
-    is_kept = not refresh and manifest.name in state.apps
-    shared = manifest.main_app and services.scheduler.manifest_of(manifest.main_app).packages.lock_id
-    lock_id = shared or (is_kept and services.scheduler.manifest_of(manifest.name).packages.lock_id) or token_hex(8)
+    state, lock_id = services.ledger.state, ""
+    if manifest.main_app:
+        lock_id = services.scheduler.manifest_of(manifest.main_app).packages.lock_id
+    elif refresh:
+        lock_id = REFRESHED + token_hex(8)
+    if not lock_id and manifest.name in state.apps:
+        lock_id = services.scheduler.manifest_of(manifest.name).packages.lock_id
+    if not lock_id and manifest.packages:
+        lock_id = token_hex(8)
     packages = replace(manifest.packages, lock_id=lock_id)
     if packages.listed and not any(key.startswith(key_prefix(packages)) for key in state.packages.locks):
         await emit(deploy_line(manifest.name, None, "resolving the packages"))

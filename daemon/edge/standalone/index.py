@@ -12,8 +12,9 @@ from dataclasses import field
 
 from blake3 import blake3
 
-from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.packages import DependencyLock, PackageLock
 from consensus.ledger.features.standalone import SavedObject
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, ProtocolError, RefusedError, UpgradeNeeded
 from mesh.names import MeshId, NodeId
@@ -46,6 +47,7 @@ class Index:
     orders: bytes = field(repr=False)  # encoded as for a link
     locks: tuple[PackageLock, ...] = ()
     objects: tuple[SavedObject, ...] = ()
+    dependencies: tuple[DependencyLock, ...] = added(31, ())
 
 
 @INDEXES.message("standalone.signed")

@@ -21,8 +21,10 @@ from daemon.edge.standalone.folder import Bucket, FolderWriter, empty_folder
 from daemon.edge.standalone.index import PART_BYTES, Index, cut, seal_index
 from daemon.edge.standalone.wanted import Wanted, may_return, wanted_for
 from daemon.secrets.sealed_secrets import SealedSecrets
+from mesh.added_fields import at_level
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError
+from mesh.levels import MINIMUM_LEVEL
 from mesh.names import NodeId
 from mesh.security.identity import encrypt_to
 from scheduler.bundles.transfer import BundleExchange
@@ -159,6 +161,8 @@ class Publisher:
             index = Index(
                 mesh.mesh_id, self._node_id, mesh.epoch, applied, wanted.orders, wanted.locks, contents.objects
             )
+            level = max(MINIMUM_LEVEL, state.members[self._node_id].feature_level)  # it may stay below the mesh's
+            index = at_level(replace(index, dependencies=wanted.dependencies), level)
             await self._writer.put_index(seal_index(index, self._core.identity, self._public_key))
         await self._record(contents)
         if is_changed:

@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 from blake3 import blake3
 
-from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.packages import DependencyLock, PackageLock
 from consensus.ledger.features.standalone import SavedObject
 from daemon.base.changes import ChangeSignal
 from daemon.edge.standalone.downloads import Downloads
@@ -64,6 +64,7 @@ class BucketReader:
         self._downloads = Downloads(variable)
         self._objects: dict[str, SavedObject] = {}
         self._locks: dict[str, PackageLock] = {}
+        self._dependencies: dict[str, DependencyLock] = {}
         self._tried = trio.Event()
         self._reading = trio.Lock()
         self._doubts = ChangeSignal()
@@ -109,6 +110,9 @@ class BucketReader:
     def lock(self, key: str) -> PackageLock | None:
         return self._locks.get(key)
 
+    def dependency_lock(self, key: str) -> DependencyLock | None:
+        return self._dependencies.get(key)
+
     async def fetch_source(self, bundle: str, store: BundleStore) -> None:
         """Store a source archive if the bucket has it. Otherwise the caller asks a trusted node."""
         if (saved := self._objects.get(bundle)) is not None:
@@ -137,6 +141,7 @@ class BucketReader:
         orders = ORDERS.decode(index.orders, Orders)
         self._objects = {each.name: each for each in index.objects if each.parts[:NAME_BYTES] not in self.refused}
         self._locks = {lock.key: lock for lock in index.locks}
+        self._dependencies = {lock.key: lock for lock in index.dependencies}
         if self._held.accept_saved(OrdersVersion(index.epoch, index.applied, blake3(index.orders).digest()), orders):
             apps = ", ".join(sorted({plan.app for plan in orders.replicas})) or "none"
             self._log(f"following the orders in the bucket; its apps: {apps}")

@@ -7,13 +7,15 @@ from dataclasses import field
 
 from blake3 import blake3
 
-from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.packages import DependencyLock, PackageLock
 from consensus.ledger.ledger_state import LedgerState
+from daemon.apps.packages.dependency_locks import locks_of
 from daemon.apps.packages.locks import key_prefix
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.edge.untrusted.orders import ORDERS
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
+from scheduler.builds.lock_source import refresh_id
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.trust import may_run
 
@@ -27,6 +29,7 @@ class Wanted:
     locks: tuple[PackageLock, ...]
     sources: frozenset[str]
     replicas: dict[int, str]  # the app of each, by assignment index
+    dependencies: tuple[DependencyLock, ...] = ()
 
 
 def wanted_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], bytes]) -> Wanted:
@@ -35,9 +38,16 @@ def wanted_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     encoded = ORDERS.encode_oldest(orders)
     prefixes = {key_prefix(plan.packages) for plan in orders.replicas if plan.packages}
     locks = tuple(lock for key, lock in sorted(state.packages.locks.items()) if key.partition(" ")[0] in prefixes)
-    digest = blake3(encoded + "\n".join(lock.key for lock in locks).encode()).digest()
+    dependencies = {
+        lock.key: lock
+        for plan in orders.replicas
+        for lock in locks_of(state, plan.main_app or plan.app, refresh_id(plan.packages), plan.bundle)
+    }
+    keys = "\n".join([*(lock.key for lock in locks), *dependencies])
+    digest = blake3(encoded + keys.encode() + b"".join(lock.listing for lock in dependencies.values())).digest()
     sources = frozenset(plan.bundle for plan in orders.replicas)
-    return Wanted(digest, encoded, locks, sources, {plan.assignment_index: plan.app for plan in orders.replicas})
+    replicas = {plan.assignment_index: plan.app for plan in orders.replicas}
+    return Wanted(digest, encoded, locks, sources, replicas, tuple(dependencies.values()))
 
 
 def may_return(state: LedgerState, node_id: NodeId, app: str) -> bool:

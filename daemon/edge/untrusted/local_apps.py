@@ -57,6 +57,7 @@ if TYPE_CHECKING:
     from daemon.apps.packages.environments import FindLock
     from daemon.edge.standalone.build_server import BuildServer
     from daemon.edge.standalone.reader import BucketReader
+    from scheduler.builds.lock_source import LockSource
 
 DECLINED = "this node has no sandbox, so it runs only one app"
 PACKED_BUILD = "packed-build"
@@ -238,7 +239,13 @@ class LocalApps:
             wait_idle=self.local.wait_idle,
             packages=package_source(self._package_parts),
             saved_builds=self._bucket,
+            locks=self._dependency_locks,
         )
+
+    def _dependency_locks(self) -> LockSource:
+        from daemon.apps.packages.dependency_locks import UntrustedLocks
+
+        return UntrustedLocks(self._peers, self._bucket.dependency_lock if self._bucket else None)
 
     def _package_parts(self) -> tuple[Channel, FindLock]:
         from daemon.apps.packages.channel import Channel

@@ -7,7 +7,16 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.features import packages as ledger_packages
-from consensus.ledger.features.packages import LOCKS_LEVEL, LockedFile, PackageLock, PutLock, for_packages
+from consensus.ledger.features.packages import (
+    LOCKS_LEVEL,
+    DependencyLock,
+    LockedFile,
+    PackageLock,
+    PutDependencies,
+    PutLock,
+    for_packages,
+    listing_of,
+)
 from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
 from tests.unit.consensus.test_ledger_state import Script, code, member
@@ -53,3 +62,28 @@ def test_unused_locks_make_room_below_the_limit(script, monkeypatch):
     assert code(put(script, SECOND)) == "limit.packages"
     assert put(script, SECOND, FIRST.key) == Done("")
     assert list(script.state.packages.locks) == [SECOND.key]
+
+
+def propose(script, key, versions, *unused):
+    lock = DependencyLock(key, "web", "", ("source",), "requirements.txt", listing_of(versions))
+    return script.say(for_packages(PutDependencies(lock, unused)))
+
+
+def test_recorded_versions_never_change_and_gain_only_packages_that_fit_them(script):
+    propose(script, "k", {"a": "1"})
+    propose(script, "k", {"a": "2", "needed-by-2": "1"})
+    propose(script, "k", {"a": "1", "only-on-arm": "1"})
+    restored = LedgerState()
+    restored.restore(script.state.snapshot())
+    assert restored.packages.dependencies["k"].versions == {"a": "1", "only-on-arm": "1"}
+    assert code(propose(script, "other", {"a": "1 --index-url=x"})) == "usage"
+
+
+def test_dependency_locks_are_bounded_and_only_old_unused_ones_make_room(script, monkeypatch):
+    monkeypatch.setattr(ledger_packages, "ALL_DEPENDENCY_BYTES_MAX", 6)
+    propose(script, "old", {"a": "1"})
+    assert code(propose(script, "new", {"b": "1"}, "old")) == "limit.packages"
+    monkeypatch.setattr(ledger_packages, "UNUSED_MS", 10)
+    script.time_ms += 11
+    assert propose(script, "new", {"b": "1"}, "old") == Done("")
+    assert list(script.state.packages.dependencies) == ["new"]

@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from consensus.ledger.features.domains import Domain, DomainsSnapshot
-from consensus.ledger.features.packages import PackageLock
+from consensus.ledger.features.packages import DependencyLock, PackageLock
 from consensus.ledger.features.postgres_records import Database, PostgresSnapshot, Server
 from consensus.ledger.features.runs import AppRuns
 from consensus.ledger.features.sites import SiteRecord
@@ -58,6 +58,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     Domain: ("name app by_command redirect is_hooks is_dashboard is_inside", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
     PackageLock: ("key files notes", {"created_ms": HISTORY}),
+    DependencyLock: ("key app refresh_id bundles title listing file_name content", {"used_ms": HISTORY}),
     VolumesSnapshot: ("apps", {"leftovers": NODES, "outcomes dead_repositories": HISTORY}),
     AppVolumes: (
         "app node volumes",

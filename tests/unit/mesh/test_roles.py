@@ -21,7 +21,7 @@ from tests.unit.mesh.nodes import make_nodes, running
 from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
 
 FOR_UNTRUSTED = {"gossip.stream-probe", "untrusted.fetch-orders", "untrusted.fetch-bundle", "gateway.demand"}
-FOR_UNTRUSTED |= {"untrusted.fetch-package-lock"}
+FOR_UNTRUSTED |= {"untrusted.fetch-package-lock", "untrusted.fetch-dependency-lock"}
 """An untrusted member may only probe a node, fetch its own orders, sources and locks, and report demand for apps."""
 
 TUNNELS_FOR_UNTRUSTED = {"ingress-public", "mesh.join", "mesh.landing", "s3.app", "sql.app"}

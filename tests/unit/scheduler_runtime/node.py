@@ -16,6 +16,7 @@ from consensus.ledger.records import Release
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import Kind, MissingError, NoQuorumError, rebuild
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
+from scheduler.builds.lock_source import LockSource
 from scheduler.builds.portable import SavedBuilds
 from scheduler.builds.toolchain import PackageSource
 from scheduler.manifest.manifest import encode_manifest
@@ -149,6 +150,7 @@ class Node:
         sandbox: Sandbox | None = None,
         saved_builds: SavedBuilds | None = None,
         packages: PackageSource | None = None,
+        locks: LockSource | None = None,
         **secrets: str,
     ) -> None:
         self.home = home
@@ -168,6 +170,7 @@ class Node:
             rng=random.Random(),
             saved_builds=saved_builds,
             packages=packages,
+            locks=None if locks is None else lambda: locks,
         )
 
     @asynccontextmanager

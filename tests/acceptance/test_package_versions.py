@@ -134,6 +134,6 @@ def test_the_versions_that_the_last_release_installed_are_recorded_after_the_upg
     upgrade(second)
     for app in PROJECTS:
         wait_until("it has a lock", lambda app=app: first.client.get(f"/v1/apps/{app}/packages")["dependencies"])
-    ok(first, "nodes", "undrain", second.name)
+    ok(first, "nodes", "drain", second.name, "--off")
     ok(first, "nodes", "drain", first.name)
     assert [version_on(second, app) for app in PROJECTS] == ["1.0.0", "1.0.0"]

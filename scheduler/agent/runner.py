@@ -105,6 +105,9 @@ class Runner:
         reported: Returns the replicas that the live nodes report.
     """
 
+    _stopping: str | None = None
+    _started = 0
+
     def __init__(
         self,
         config: RunnerConfig,
@@ -132,15 +135,12 @@ class Runner:
             source = LedgerAssignments(config.node_id, ledger, url_of, reported)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._ledger, self._folders, self._on_change = ledger, folders, on_change
-        self._entitlement = ExclusiveLease()
-        self._between_ticks = Sleep(allow_slack=True)
+        self._entitlement, self._between_ticks = ExclusiveLease(), Sleep(allow_slack=True)
         self._replicas: dict[str, Replica] = {}
         self._refused: dict[str, str] = {}
         self._gone = trio.Event()  # set whenever a replica's life has ended
         self._word_wanted = trio.Event()  # set when what runs here needs to hear from the leader again
-        self._stopping: str | None = None
         self._suspended: set[str] = set()  # apps
-        self._started = 0
         builds = packages, saved_builds, config.build_name_key, locks
         self._around = ReplicaContext(
             runtime=runtime,

@@ -72,6 +72,17 @@ class ReplicaReport:
     remark: ReplicaRemark = added(30, ReplicaRemark.NONE)
     stage: ReplicaStage = added(30, ReplicaStage.NONE)  # read it with `scheduler.planning.model.stage_of`
     own_port: int = added(30, 0)  # the port that the app has chosen, if `port` stands in for one
+    holds_data: bool = added(31, False)  # it has written data outside its volumes, so it restarts on its own files
+    checked_restart: int = added(31, -1)  # `holds_data` is newer than the restart with this index; -1: nobody looks
+
+
+@dataclass(frozen=True, slots=True)
+class KeptFolderReport:
+    """The folder of an ended replica, which the next replica of its release on this node takes over."""
+
+    app: str
+    release: int
+    assignment_index: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +149,7 @@ class NodeRecord:
     is_dns_open: bool = added(30, False)  # a published port 53 also answers outside clients
     https_address: str = added(30, "")  # host:port; "" when it has none
     hosts: tuple[bytes, ...] = added(30, ())  # its machine's packed IP addresses, if visitors can connect to any
+    kept_folders: tuple[KeptFolderReport, ...] = added(31, ())
 
     @property
     def visitor_ports(self) -> list[int]:
@@ -329,8 +341,8 @@ def fit_record(record: NodeRecord) -> NodeRecord:
 def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
     """Fit a node's metadata record into `budget_bytes` by dropping optional fields.
 
-    The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the list of
-    installed interpreters, the problems reported for alerts, then the replicas' stages.
+    The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the kept
+    folders, the list of installed interpreters, the problems reported for alerts, then the replicas' stages.
     """
     for detail_length in (120, 0):
         record = replace(
@@ -342,6 +354,9 @@ def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
         record = replace(record, bundles=record.bundles[: len(record.bundles) // 2])
         if len(RECORD.encode(record)) <= budget_bytes:
             return record
+    if record.kept_folders:
+        fewer = record.kept_folders[: len(record.kept_folders) // 2]
+        return _shortened(replace(record, kept_folders=fewer), budget_bytes)
     if record.programs:
         return _shortened(replace(record, programs=()), budget_bytes)
     if record.conditions:

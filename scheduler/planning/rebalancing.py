@@ -30,6 +30,7 @@ from scheduler.planning.handover import stops_first
 from scheduler.planning.model import ClusterView, Condition, Plan, condition_of, is_preparing
 from scheduler.planning.part_time import on_part_time, other_node, why_not_movable
 from scheduler.planning.placement import ClusterAllocation, Placed, by_zone, landscape_of, zone_of
+from scheduler.planning.replica_data import holds_data
 from scheduler.planning.rollout import REASON_CHARACTERS_MAX, wanted
 from scheduler.planning.scores import score
 from scheduler.planning.spread import Move, departure_reason, move_in_progress, move_reason
@@ -207,7 +208,9 @@ class Rebalancer:
 
 
 def is_movable(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
-    """Check that an app is at rest, wants to be spread, and may run one replica more than it wants."""
+    """Check that an app is at rest, wants to be spread, may run one replica more, and would leave no data behind."""
+    if any(holds_data(view, one) for one in placed):
+        return False
     manifest = view.manifest_of(app.name, app.current) if len(placed) > 1 else None
     return manifest is not None and manifest.spread is not Spread.NONE and _is_at_rest(view, app, placed)
 

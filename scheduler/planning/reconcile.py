@@ -21,7 +21,7 @@ from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.folder_spec import any_writable
 from scheduler.manifest.manifest import Manifest, decode_manifest
-from scheduler.planning import handover, in_place, sharing, volumes
+from scheduler.planning import handover, in_place, replica_data, sharing, volumes
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.findings import amendment
@@ -198,7 +198,11 @@ class _AppPlan:
             return
         if due := in_place.due_to_stop(self._view, self._replicas):
             for replica in due:
-                self._draft.unassign(replica.assignment, f"replaced in place by release {self._app.current}")
+                reason = replica.leaving if replica.current else f"replaced in place by release {self._app.current}"
+                self._draft.unassign(replica.assignment, reason)
+            return
+        if (old := replica_data.next_in_place(self._view, self._replicas)) is not None:
+            self._assign(Placed(old.node, f"it restarts on the files of {old.replica_id}"), replaces=old.replica_id)
             return
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])
@@ -313,7 +317,8 @@ class _AppPlan:
         reason = refusal(room, self._wish, STAYING)
         if reason is not None:
             return f"{room.member.name} {reason}"
-        if assignment.index < self._view.runs_of(assignment.app).restart_index:
+        is_restarted = replica_data.is_restarted(self._view, assignment)
+        if is_restarted and not replica_data.awaits_its_turn(self._view, assignment):
             return "the app was restarted"
         if assignment.node in self._full_nodes:
             return f"the disk of {room.member.name} is full"
@@ -385,10 +390,13 @@ class _AppPlan:
         return True
 
     def _place_missing(self, step: Step, removed: int) -> None:
+        if not step.missing:
+            return
+        folders = replica_data.waiting_folders(self._view, self._app, self._replicas)
         for _ in range(min(step.missing, step.budget + removed)):
             if len(self._draft.entries) >= ENTRIES_MAX:
                 return
-            prefer = sharing.first_nodes(self._view, self._landscape, self._manifest)
+            prefer = sharing.first_nodes(self._view, self._landscape, self._manifest) or set(+folders)
             answer = self._draft.evictor.place(self._wish, prefer)
             if not isinstance(answer, Placed):
                 if not removed and not self._placed and self._replace_in_place():
@@ -398,6 +406,9 @@ class _AppPlan:
                     self._app.name, f"cannot place {step.missing - self._placed} of the replicas: {answer}"
                 )
                 return
+            if folders[answer.node] > 0:
+                folders[answer.node] -= 1
+                answer = Placed(answer.node, "it has the files of an earlier replica")
             replaces = handover.predecessor(self._view, self._app, self._replicas) if self._stops_first else ""
             self._assign(answer, replaces)
 

@@ -12,7 +12,7 @@ from cli.volumes.names import path_of, whole_app
 from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
-    from daemon.documents.volumes import Volume, Volumes, VolumeSnapshots
+    from daemon.documents.volumes import SetAsideFolder, Volume, Volumes, VolumeSnapshots
 
 
 def list_volumes(options: argparse.Namespace) -> int:
@@ -23,11 +23,16 @@ def list_volumes(options: argparse.Namespace) -> int:
         return 0
     print_volumes(answer["volumes"])
     if folders := answer["set_aside"]:
-        rows = [[f"{each['app']}/{each['name']}", each["id"], each["node"], each["since"]] for each in folders]
         output.line("")
-        output.table(["set aside", "id", "node", "since"], rows)
+        output.table(["set aside", "id", "node", "since", "size", "expires"], [*map(_set_aside_row, folders)])
         output.note("see --set-aside of `freecloud volumes export` and `freecloud volumes rm`")
     return 0
+
+
+def _set_aside_row(folder: SetAsideFolder) -> list[str]:
+    size = "-" if folder["size_bytes"] is None else format_size(folder["size_bytes"])
+    name = f"{folder['app']}/{folder['name']}"
+    return [name, folder["id"], folder["node"], folder["since"], size, folder["expires_at"] or "never"]
 
 
 def print_volumes(volumes: Sequence[Volume]) -> None:

@@ -23,6 +23,7 @@ from daemon.version import VERSION
 from gossip.record import (
     CONDITION_BYTES_MAX,
     CONDITIONS_MAX,
+    KeptFolderReport,
     NodeRecord,
     ReplicaPressure,
     ReplicaReport,
@@ -85,6 +86,7 @@ class OwnRecord:
         reports: Callable[[], tuple[ReplicaReport, ...]],
         note: Callable[[str, str], None],
         replicas: Callable[[], Sequence[Replica]] = tuple,
+        kept_folders: Callable[[], tuple[KeptFolderReport, ...]] = tuple,
         why_no_services: str = "",
         why_no_containers: Callable[[], str] | None = None,
     ) -> None:
@@ -99,6 +101,7 @@ class OwnRecord:
         self._reports = reports
         self._note = note
         self._replicas = replicas
+        self._kept_folders = kept_folders
         self._why_no_services = why_no_services
         self._check_containers = why_no_containers
         self._why_no_containers = ""
@@ -214,6 +217,7 @@ class OwnRecord:
             is_dns_open=dns_clients(self._config) is None,
             https_address=self._addresses.get("https", ""),
             hosts=self._hosts(),
+            kept_folders=self._kept_folders(),
         )
         if self._check_containers is not None:
             machine = os.uname().machine

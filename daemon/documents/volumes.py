@@ -33,14 +33,16 @@ class Volume(TypedDict):
 
 
 class SetAsideFolder(TypedDict):
-    """A former folder of a volume. It may hold writes that no snapshot has, so its node keeps it."""
+    """A former folder of a volume, which may hold writes that no snapshot has, or the files of an ended replica."""
 
     app: str  # Name of the app
-    name: str  # Name of the volume
+    name: str  # Name of the volume, or `replica-N` for what a replica wrote outside its volumes
     id: str  # Identifies it among the volume's folders
     node: str  # Name of the node that holds it
     node_up: bool  # Whether that node is reachable
     since: str  # When it was set aside
+    expires_at: str | None  # When its node deletes a replica's files; null for a volume's folder, which stays
+    size_bytes: int | None  # Size of a replica's files; null for a volume's folder
 
 
 class VolumeOperation(TypedDict):

@@ -526,6 +526,7 @@ class AppServices:
             bundles=self._bundles,
             reports=self._runner.reports,
             replicas=self._runner.replicas,
+            kept_folders=self._runner.kept_folders,
             why_no_services=sandbox.why_no_services if sandbox else "",
             why_no_containers=lambda: why_no_containers(sandbox) or self._images.trial_failure,
             note=mesh.events.add,

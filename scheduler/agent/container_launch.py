@@ -52,6 +52,7 @@ class PreparedContainer:
     host: ContainerHost
     image: LocalImage
     files: tuple[Mount, ...] = ()
+    is_volatile: bool = False  # see `ContainerRun`
 
 
 def _images(around: ReplicaContext) -> Images:
@@ -104,7 +105,7 @@ async def prepare_container(
     fetch: Callable[[Path], Awaitable[None]],
     on_stage: Callable[[str], None],
 ) -> PreparedContainer:
-    """Provide the image, and give the next run an empty writable layer and fresh copies of its files."""
+    """Provide the image, and give the next run fresh copies of its files. The writable layer stays as it is."""
     prepared = await find_image(plan, around, on_stage)
     await clear_folder(around, folder)
     await trio.to_thread.run_sync(_make_folders, folder)
@@ -112,15 +113,14 @@ async def prepare_container(
     if _container(plan).files:
         await fetch(folder.unpacking)
         files = await trio.to_thread.run_sync(_copy_files, _container(plan), folder)
-    for path in (folder.work, folder.tmp):
-        await prepared.host.give(path)
-    return replace(prepared, files=files)
+    await prepared.host.give(folder.tmp)
+    return replace(prepared, files=files, is_volatile=folder.is_of_one_run)
 
 
 async def clear_folder(around: ReplicaContext, folder: ReplicaFolder) -> None:
-    """Delete what a container has written. A daemon that is not root needs the containers' user namespace for that."""
+    """Delete a run's copies of `files`. A daemon that is not root needs the containers' user namespace for that."""
     forget_sockets(folder.run)
-    for path in (folder.work, folder.tmp, folder.unpacking):
+    for path in (folder.tmp, folder.unpacking):
         await trio.to_thread.run_sync(remove_tree, path)
         if await trio.Path(path).exists():
             await (await _images(around).host()).remove_tree(path)
@@ -193,6 +193,7 @@ async def as_container(
         networks=tuple(name for name, _ in container.networks),
         is_internal=container.is_internal,
         serves_dns=RESOLVER in (plan.container_port, *config.ports, *dict(container.udp_ports).values()),
+        is_volatile=prepared.is_volatile,
     )
     return replace(
         launch,

@@ -18,7 +18,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent import replica_files
-from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.disk_watch import DiskWatch, measure
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
 from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
@@ -44,6 +44,8 @@ from scheduler.runtimes.shim_memory import descendants
 
 if TYPE_CHECKING:
     from scheduler.agent.container_launch import PreparedContainer
+    from scheduler.agent.kept.folders import KeptFolders
+    from scheduler.agent.kept.model import KeptFolder
     from scheduler.containers.host import ContainerHost
     from scheduler.images.config import LocalImage
     from scheduler.manifest.container_spec import Image
@@ -95,6 +97,9 @@ class Volumes(Protocol):
     async def release(self, app: str) -> None:
         """Take what belongs in the volumes from the folders of ended runs. Call it before such a folder is deleted."""
 
+    async def set_aside(self, kept: KeptFolder) -> None:
+        """Move the folder's changes/ to where `volumes export` finds it for a limited time."""
+
     def was_paused(self, app: str, since: float) -> bool:
         """Return whether the app has been paused for a snapshot at any moment since this time."""
 
@@ -118,6 +123,8 @@ class ReplicaContext:
     database: int  # port of the SQL database here
     allowance: NodeAppLimits
     rng: random.Random
+    kept: Callable[[], KeptFolders]
+    donor_end: Callable[[ReplicaPlan], Awaitable[trio.Event | None]]  # of a replica whose files this one will get
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
     predecessor_end: Callable[[ReplicaPlan], trio.Event | None] = lambda _: None  # of a replica that must end first
     s3_port: int = 0
@@ -216,6 +223,8 @@ def disk_watch(
         is_soft=is_soft,
         has_volumes=has_volumes,
     )
+    if has_volumes:
+        watch.measure = partial(measure, skips_shared=True)
     if around.images is not None and os.getuid() != 0 and folder.holds_container:
         from scheduler.agent.container_checks import measure_inside
 

@@ -1,8 +1,9 @@
 """Checks a replica's disk usage against its limit, so that an app cannot fill the disk.
 
 File system quotas are not available to every user, so the replica's folders are scanned. A replica over its limit is
-stopped, and its folders, which are not persistent storage, are emptied before the next start. Between two scans an app
-can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds a process app's single files at once.
+stopped, and loses its caches, logs and temporary files. It does not start again while its data exceeds the limit.
+Between two scans an app can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds a process app's single
+files at once.
 
 A container that states no limit has a soft one, which applies only while the disk is nearly full.
 """
@@ -12,6 +13,7 @@ from __future__ import annotations
 import os
 import stat
 import time
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
@@ -76,10 +78,7 @@ class DiskWatch:
         return status.f_bavail * status.f_frsize
 
     def _is_low(self) -> bool:
-        """Return whether the disk is nearly out of space or of inodes."""
-        status = os.statvfs(self.folders[0])
-        low_bytes = min(LOW_BYTES_MAX, LOW_SHARE * status.f_blocks * status.f_frsize)
-        return status.f_bavail * status.f_frsize < low_bytes or status.f_favail < LOW_INODES_SHARE * status.f_files
+        return is_disk_low(self.folders[0])
 
     def look(self) -> str | None:
         """None while it is well, else what is wrong, for people. It blocks: it belongs into a worker thread."""
@@ -104,19 +103,39 @@ class DiskWatch:
         return None
 
 
-def measure(folders: tuple[Path, ...], entries_max: int = ENTRIES_MAX) -> tuple[int, int]:
-    """Bytes on disk and entries below these folders, following no link; stops early when there are far too many."""
+def is_disk_low(path: Path) -> bool:
+    """Return whether the disk of a path is nearly out of space or of inodes."""
+    status = os.statvfs(path)
+    low_bytes = min(LOW_BYTES_MAX, LOW_SHARE * status.f_blocks * status.f_frsize)
+    return status.f_bavail * status.f_frsize < low_bytes or status.f_favail < LOW_INODES_SHARE * status.f_files
+
+
+def measure(
+    folders: tuple[Path, ...], entries_max: int = ENTRIES_MAX, *, skips_shared: bool = False
+) -> tuple[int, int]:
+    """Bytes on disk and entries below these folders, following no link; stops early when there are far too many.
+
+    Args:
+        skips_shared: Count a file with several names once, and only if all of them are in these folders. One that is
+            linked from a `writes` volume counts against that volume's size.
+    """
+    names: Counter[int] = Counter()  # by inode
     used_bytes = entries = 0
     waiting = [str(folder) for folder in folders]
     while waiting and entries <= entries_max:
         try:
             with _look_into(waiting.pop()) as found:
                 for entry in found:
-                    entries += 1
                     with suppress(FileNotFoundError):  # the app removed it meanwhile
-                        used_bytes += entry.stat(follow_symlinks=False).st_blocks * 512
-                        if entry.is_dir(follow_symlinks=False):
+                        status = entry.stat(follow_symlinks=False)
+                        if stat.S_ISDIR(status.st_mode):
                             waiting.append(entry.path)
+                        elif skips_shared and status.st_nlink > 1:
+                            names[status.st_ino] += 1
+                            if names[status.st_ino] < status.st_nlink:
+                                continue
+                        entries += 1
+                        used_bytes += status.st_blocks * 512
         except OSError:
             continue  # the app removed it meanwhile
     return used_bytes, entries

@@ -3,9 +3,9 @@
     fetch → unpack → build → ┌ port, secrets → start → probe … ┐ → back-off ┐
                              └────────────────────────────────────────────┘
 
-The lifecycle ends in one of two ways. When the replica is unassigned, `retire` stops it gracefully and removes its
-folder. When the daemon exits, the task is cancelled and cleans up nothing: the app keeps running under its shim (its
-supervisor process), and the next daemon adopts it.
+The lifecycle ends in one of two ways. When the replica is unassigned, `retire` stops it gracefully and leaves
+its folder to `scheduler.agent.kept`. When the daemon exits, the task is cancelled and cleans up nothing: the app keeps
+running under its shim (its supervisor process), and the next daemon adopts it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TypeVar
 import trio
 
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport, ReplicaStage
-from mesh.errors import FreecloudError, UnavailableError
+from mesh.errors import FailedError, FreecloudError, UnavailableError
 from mesh.faults import Isolation
 from scheduler import ports
 from scheduler.agent import evidence, host_changes, replica_files
@@ -33,7 +33,6 @@ from scheduler.agent.context import (
     make_launch,
     prepare,
     release_volumes,
-    remove_folder,
 )
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.front_end import FrontEnd
@@ -114,7 +113,9 @@ class Replica:
         self._door_open = True
         self._leave_s = 0.0
         self._draining, self._unhurried = trio.CancelScope(), trio.CancelScope()
-        self._flooded = False  # its folders have to be emptied before the next start
+        self._flooded = False  # it was stopped by its disk limit, and has not been found within that since
+        self.has_files = record is not None and bool(record.run_id)  # it has run, or taken over an ended one's files
+        self._holds_data, self._checked_restart = False, -1
         self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
         self._front_end = FrontEnd(plan, around, self._folder)
@@ -135,7 +136,14 @@ class Replica:
             remark=self._remark,
             stage=self._stage,
             own_port=self._own_port,
+            holds_data=self._holds_data,
+            checked_restart=self._checked_restart,
         )
+
+    def report_data(self, *, holds_data: bool, restart_index: int) -> None:
+        """Report whether it has written data, as found after the restart with this index was requested."""
+        self._holds_data, self._checked_restart = holds_data, restart_index
+        self._on_change()
 
     @property
     def retiring(self) -> bool:
@@ -209,7 +217,7 @@ class Replica:
             await self._around.wait_idle(self.plan.replica_id)
 
     def retire(self, reason: str, *, leave_s: float = LEAVE_S, drain_s: float = DRAIN_S) -> None:
-        """Stop it gracefully and remove its folder; `run` then returns. A further call can only shorten the drain.
+        """Stop it gracefully and give up its folder; `run` then returns. A further call can only shorten the drain.
 
         Args:
             reason: For people.
@@ -277,13 +285,18 @@ class Replica:
                 await self._stay_complete()
             has_yielded, self._is_yielding, self._door_open = self._is_yielding, False, True
             await release_volumes(self._around, self.plan.app)
+            if self._flooded:
+                await self._insist(self._shed_files)
             if self.plan.container is not None:
                 await self._insist(self._clear_container)
             if not has_yielded:
                 await self._wait_before_restart(cause, healthy_s)
-            if self._flooded:
-                self._flooded = False
-                await trio.to_thread.run_sync(replica_files.empty, self._folder)
+
+    async def _shed_files(self) -> None:
+        from scheduler.agent.kept.changes import shed
+
+        if not self._folder.work.exists() or not self._folder.tmp.exists() or await self._limits.disk_excess():
+            await shed(self.plan, self._around, self._folder)
 
     def _completes(self, ended: RunExit | None, *, was_healthy: bool) -> bool:
         """Return whether an exit completes the replica. A server that exits before it ever served has failed."""
@@ -356,7 +369,12 @@ class Replica:
             await trio.to_thread.run_sync(replica_files.make_folder, self._folder, around.sandbox, user)
         else:
             await trio.Path(self._folder.path).mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._record = ReplicaRecord(plan, run_id="", port=0, restarts=self._backoff.restarts)
+        await self._write_record(self._record.run_id if self._record else "", port=0)
+
+    async def _write_record(self, run_id: str, port: int) -> None:
+        """Write the record. A run id in it also says that the folder has the replica's own files."""
+        self._record = ReplicaRecord(self.plan, run_id=run_id, port=port, restarts=self._backoff.restarts)
+        self.has_files = bool(run_id)
         await trio.to_thread.run_sync(replica_files.write_record, self._folder, self._record)
 
     async def _start(self) -> Run:
@@ -369,8 +387,35 @@ class Replica:
         await host_changes.wait_for_folders(plan, around, partial(self._tell, ReplicaHealth.STARTING))
         await self._wait_for_room()
         run_id = secrets.token_hex(8)
+        if not self.has_files:
+            await self._inherit_files(run_id)
+        await self._restore_changes()
         async with attach_volumes(plan, around, "replica", folder.work, folder.run, run_id, self._wait) as with_volumes:
             return await self._launch(run_id, prepared, with_volumes)
+
+    async def _inherit_files(self, run_id: str) -> None:
+        """Take over the files of an ended replica of the same release, after waiting for one that is about to end."""
+
+        async def commit(predecessor: str) -> None:
+            await self._write_record(run_id, port=0)
+            if predecessor != self.plan.replica_id:
+                await self._note(f"continuing with the files of {predecessor}")
+
+        while (ended := await self._around.donor_end(self.plan)) is not None:
+            self._tell(ReplicaHealth.STARTING, WAITING_FOR_VOLUMES if self.plan.volume_app else WAITING_FOR_ROOM)
+            await ended.wait()
+        await self._around.kept().hand_over(self.plan, self._folder, commit)
+
+    async def _restore_changes(self) -> None:
+        """Put back the files that were taken out of its folder, and do not start while they exceed the disk limit."""
+        if self.plan.container is None and self._folder.changes.exists():
+            from scheduler.agent.kept.changes import put_back
+
+            await trio.to_thread.run_sync(put_back, self._folder)
+        is_all_in_volume = any(each.is_merged and each.path == "." for each in self.plan.volumes)
+        if self._flooded and not is_all_in_volume and (excess := await self._limits.disk_excess()):
+            raise FailedError(excess, hint="its data was kept; raise resources.disk, or add a volume")
+        self._flooded = False
 
     async def _wait_for_room(self) -> None:
         """Wait until the replica that this one replaces has ended. The report makes the leader unassign it."""
@@ -398,8 +443,7 @@ class Replica:
         port = 0 if plan.worker else ports.free_port(around.rng, around.ports_given())
         # From here on there may be a process: a retirement waits these few milliseconds, so that it finds it.
         with trio.CancelScope(shield=True):
-            self._record = ReplicaRecord(plan, run_id=run_id, port=port, restarts=self._backoff.restarts)
-            await trio.to_thread.run_sync(replica_files.write_record, folder, self._record)
+            await self._write_record(run_id, port)
             launch = await make_launch(
                 plan,
                 around,
@@ -548,7 +592,7 @@ class Replica:
             from scheduler.containers.sockets import forget_sockets
 
             forget_sockets(self._folder.run)
-        await remove_folder(self._around, self._folder)
+        await self._around.kept().put(self._folder, self.plan, has_run=self.has_files)
 
     async def _drain(self, run: Run, grace_s: float) -> None:
         """Serve until every node has heard of the stop and open requests have finished; many apps exit at a signal.

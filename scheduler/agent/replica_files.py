@@ -6,6 +6,7 @@ apps/<replica>/           mode 0700, or 0711 if the app has its own uid
     work/                 the unpacked source, writable by the app
     build.json            the build that work/ was copied from, which keeps that build from being pruned
     mounts.json           the volumes that are mounted in work/
+    changes/              written files that were taken out of work/; see `scheduler.agent.kept`
     tmp/                  the app's temporary files, if the sandbox has no private /tmp
     bin/                  `python` and `python3` for the sandbox's interpreter; Node.js, if not in /usr
 logs/<app>/<replica>.log  kept after the replica is removed
@@ -31,6 +32,7 @@ from scheduler.manifest.manifest import DATABASE_CA
 from scheduler.runtimes.fixed_paths import FixedPaths
 from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
+from scheduler.volumes.folders import sync_path
 
 MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory before use
 SECRET_NAME_BYTES_MAX = 200
@@ -101,6 +103,15 @@ class ReplicaFolder:
         return self.path / "work.new"
 
     @property
+    def changes(self) -> Path:
+        return self.path / "changes"
+
+    @property
+    def is_of_one_run(self) -> bool:
+        """Whether it is that of a one-off run, which never starts again."""
+        return self.path.parent.name == RUNS
+
+    @property
     def requirements(self) -> Path:
         """Exists only in a folder that a version without builds prepared."""
         return self.path / "requirements.txt"
@@ -132,7 +143,7 @@ class ReplicaFolder:
 
     def publish_source(self) -> None:
         """Rename the finished copy of the source to work/. A one-off run never starts again, so it needs no sync."""
-        if self.path.parent.name != RUNS:
+        if not self.is_of_one_run:
             sync_file_system(self.path)
         self.unpacking.rename(self.work)
 
@@ -234,27 +245,31 @@ def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan)
 
 
 def write_record(folder: ReplicaFolder, record: ReplicaRecord) -> None:
-    """Replace the replica's record. Not fsynced: it speaks of processes, and a power cut ends those too."""
+    """Replace the replica's record durably, because it says which release has written the folder's files."""
     fresh = folder.path / "record.new"
     fresh.touch(mode=0o600)
-    fresh.write_bytes(RUNTIME.encode(record))
+    with fresh.open("wb") as file:
+        file.write(RUNTIME.encode(record))
+        file.flush()
+        os.fsync(file.fileno())
     fresh.rename(folder.record)
+    sync_path(folder.path)
+
+
+def read_record(folder: ReplicaFolder, replica_id: str) -> ReplicaRecord | None:
+    """Read a replica's record; None if it is missing or cannot be read."""
+    try:
+        record = RUNTIME.decode(folder.record.read_bytes(), ReplicaRecord)
+    except (OSError, FreecloudError):
+        return None
+    return record if record.plan.replica_id == replica_id else None
 
 
 def read_records(folders: RunnerFolders) -> dict[str, ReplicaRecord | None]:
     """Every replica that has a folder here; None for one whose record is missing or cannot be read."""
-    found: dict[str, ReplicaRecord | None] = {}
     folders.apps.mkdir(parents=True, exist_ok=True)
-    for entry in sorted(folders.apps.iterdir()):
-        if entry.name.startswith("."):
-            continue
-        try:
-            record = RUNTIME.decode((entry / "record.bin").read_bytes(), ReplicaRecord)
-        except (OSError, FreecloudError):
-            found[entry.name] = None
-        else:
-            found[entry.name] = record if record.plan.replica_id == entry.name else None
-    return found
+    entries = [entry for entry in sorted(folders.apps.iterdir()) if not entry.name.startswith(".")]
+    return {entry.name: read_record(ReplicaFolder(entry), entry.name) for entry in entries}
 
 
 def remove_folder(folder: ReplicaFolder) -> None:
@@ -262,10 +277,12 @@ def remove_folder(folder: ReplicaFolder) -> None:
     remove_tree(folder.path)
 
 
-def empty(folder: ReplicaFolder) -> None:
-    """Forget what the app wrote; the source is unpacked again."""
-    for place in (folder.work, folder.tmp):
-        remove_tree(place)
+def remove_work(folder: ReplicaFolder) -> None:
+    """Delete work/, so that it is prepared again. An interruption leaves no part of it under that name."""
+    remove_tree(folder.unpacking)
+    if folder.work.exists():
+        folder.work.rename(folder.unpacking)
+        remove_tree(folder.unpacking)
 
 
 def write_secrets(values: Mapping[str, str], owner: int | None) -> Path | None:
@@ -379,8 +396,8 @@ def identity_variables(plan: ReplicaPlan) -> dict[str, str]:
 
 
 def give_tree(folder: Path, owner: int) -> None:
-    """Make a tree that only the daemon could write so far another user's; links are given, never followed."""
-    os.chown(folder, owner, owner, follow_symlinks=False)
+    """Make a tree that no process is writing to another user's; links are given, never followed."""
     for place, folders, files in os.walk(folder):
         for name in (*folders, *files):
             os.chown(Path(place) / name, owner, owner, follow_symlinks=False)
+    os.chown(folder, owner, owner, follow_symlinks=False)  # last, so that `make_folder` completes an interrupted call

@@ -67,6 +67,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         url_variable=manifest.url_variable,
         listening=manifest.listening,
         folders=manifest.folders,
+        discards_files=manifest.discards_files,
     )
 
 

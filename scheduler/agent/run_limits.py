@@ -75,6 +75,13 @@ class RunLimits:
             if wrong is not None:
                 return wrong
 
+    async def disk_excess(self) -> str | None:
+        """Measure the folder after a run has ended, and return a message if it still exceeds the disk limit."""
+        if self._disk is None:
+            return None
+        self._disk.processes = tuple
+        return await trio.to_thread.run_sync(self._disk.look)
+
     async def renew(self, run: Run) -> None:
         """Keep the shim's lease. That the run has ended is told by `wait_exit`, not here."""
         while True:

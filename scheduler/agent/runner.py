@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from consensus.ledger.records import Assignment
-from gossip.record import ReplicaReport
+from gossip.record import KeptFolderReport, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
 from mesh.faults import Isolation
@@ -30,8 +30,11 @@ from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
-from scheduler.agent.context import Bundles, Images, ReplicaContext, Volumes, fetch_source, remove_folder
+from scheduler.agent.context import Bundles, Images, ReplicaContext, Volumes, fetch_source
 from scheduler.agent.early_builds import EarlyBuilds
+from scheduler.agent.kept import data_checks
+from scheduler.agent.kept.folders import KeptFolders
+from scheduler.agent.kept.model import is_successor
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
@@ -105,9 +108,6 @@ class Runner:
         reported: Returns the replicas that the live nodes report.
     """
 
-    _stopping: str | None = None
-    _started = 0
-
     def __init__(
         self,
         config: RunnerConfig,
@@ -135,12 +135,7 @@ class Runner:
             source = LedgerAssignments(config.node_id, ledger, url_of, reported)
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._ledger, self._folders, self._on_change = ledger, folders, on_change
-        self._entitlement, self._between_ticks = ExclusiveLease(), Sleep(allow_slack=True)
-        self._replicas: dict[str, Replica] = {}
-        self._refused: dict[str, str] = {}
-        self._gone = trio.Event()  # set whenever a replica's life has ended
-        self._word_wanted = trio.Event()  # set when what runs here needs to hear from the leader again
-        self._suspended: set[str] = set()  # apps
+        self._init_state()
         builds = packages, saved_builds, config.build_name_key, locks
         self._around = ReplicaContext(
             runtime=runtime,
@@ -161,12 +156,26 @@ class Runner:
             services_socket=config.services_socket,
             allowance=config.allowance,
             rng=rng,
+            kept=lambda: self._kept,
+            donor_end=self._donor_end,
             volumes=volumes,
             images=images,
             current_plan=self._current_plan,
         )
         self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
+        self._kept = KeptFolders(config.node_id, self._around, source, ledger, self._newcomers, on_change)
         self._early = EarlyBuilds(self._around, source.plan_for)
+
+    def _init_state(self) -> None:
+        self._entitlement = ExclusiveLease()
+        self._between_ticks = Sleep(allow_slack=True)
+        self._replicas: dict[str, Replica] = {}
+        self._refused: dict[str, str] = {}
+        self._gone = trio.Event()  # set whenever a replica's life has ended
+        self._word_wanted = trio.Event()  # set when what runs here needs to hear from the leader again
+        self._stopping: str | None = None
+        self._suspended: set[str] = set()  # apps
+        self._started = 0
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Adopt, then follow the assignments until cancelled."""
@@ -181,6 +190,8 @@ class Runner:
                 await self._runs.adopt(nursery)
             if self._ledger is not None:
                 nursery.start_soon(self._follow_leader, self._ledger)
+                nursery.start_soon(data_checks.run_checks, self._ledger, self._around, self.replicas)
+            nursery.start_soon(self._kept.run)
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
             nursery.start_soon(self._around.builder.keep_pruned, self._source.apps)
@@ -189,6 +200,7 @@ class Runner:
             while True:
                 gone = self._gone  # of any end from here on, though it come before the wait has begun
                 self._compare(nursery)
+                self._kept.look_again()
                 if self._runs is not None:
                     self._runs.compare(nursery)
                 await self._wait(changes, gone)
@@ -196,6 +208,10 @@ class Runner:
     def reports(self) -> tuple[ReplicaReport, ...]:
         """What runs here and how it is, for this node's gossip record."""
         return tuple(replica.report for _, replica in sorted(self._replicas.items()))
+
+    def kept_folders(self) -> tuple[KeptFolderReport, ...]:
+        """Return the folders of ended replicas that wait for a successor, for this node's gossip record."""
+        return self._kept.reports()
 
     def replica(self, replica_id: str) -> Replica | None:
         """A replica of this node, for whoever shows it or reaches it."""
@@ -271,6 +287,7 @@ class Runner:
         """
         report_s = max(0.0, deadline - trio.current_time())
         self._stopping = SHUTTING_DOWN
+        self._kept.is_paused = True
         self._early.cancel_all()
         for replica in self._replicas.values():
             replica.retire(self._stopping, leave_s=0.0, drain_s=SHUTDOWN_DRAIN_S)
@@ -338,6 +355,33 @@ class Runner:
             return trio.Event()  # nothing announces an end on another node, so the replica asks again
         return None
 
+    async def _donor_end(self, plan: ReplicaPlan) -> trio.Event | None:
+        """Return the end of a replica whose files this one should wait for.
+
+        With volumes that is any earlier one of the release. Otherwise it must be stopping already, and hold data.
+        """
+        for other in self.replicas():
+            if other.plan.replica_id == plan.replica_id or not other.has_files or not is_successor(other.plan, plan):
+                continue
+            if plan.volume_app:
+                return other.ended
+            is_next = other.retiring and not plan.discards_files and self._kept.find(plan) is None
+            if is_next and await data_checks.holds_data(other, self._around):
+                return other.ended
+        return None
+
+    def _newcomers(self) -> list[ReplicaPlan]:
+        """Return the plans of the assigned replicas that have not got their files yet."""
+        plans = []
+        for replica_id, assignment in self._assigned().items():
+            replica = self._replicas.get(replica_id)
+            if replica is None or replica.retiring:
+                with suppress(FreecloudError):  # `_compare` reports it
+                    plans.append(self._source.plan_for(assignment))
+            elif not replica.has_files:
+                plans.append(replica.plan)
+        return plans
+
     def _ports_given(self) -> set[int]:
         """Return the ports that no new run may get. The sandbox would let it connect to a published one."""
         return self.ports_in_use().union(self._ledger.state.ports.owners() if self._ledger else ())
@@ -349,6 +393,8 @@ class Runner:
     def _begin(self, nursery: trio.Nursery, plan: ReplicaPlan, record: ReplicaRecord | None) -> None:
         replica = Replica(plan, self._around, record=record, on_change=self._on_change)
         self._replicas[plan.replica_id] = replica
+        if self._ledger is not None and data_checks.needs_checks(plan):
+            replica.report_data(holds_data=False, restart_index=0)
         self._started += 1
         self._between_ticks.wake()
         nursery.start_soon(self._live, replica)
@@ -432,6 +478,7 @@ class Runner:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._around.sandbox.owner_of("") is not None:
             self._folders.apps.chmod(0o711)
+        self._kept.load()
         return replica_files.read_records(self._folders)
 
     async def _forget(self, replica_id: str) -> None:
@@ -439,7 +486,7 @@ class Runner:
         folder = ReplicaFolder(self._folders.apps / replica_id)
         await self._around.runtime.abandon(folder.run)
         await self._around.runtime.abandon(folder.installation)
-        await remove_folder(self._around, folder)
+        await self._kept.put(folder, None)
 
 
 async def _at_once(replica_id: str) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import fcntl
 import os
 import secrets
+import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -220,6 +221,14 @@ class ContainerHost:
         if await _exists(path):
             await self._walk(f"cannot delete {path}", ["rm", "-rf", "--", str(path)])
 
+    async def copy_tree(self, source: Path, target: Path) -> None:
+        """Copy a tree with its owners and modes to a path that does not exist.
+
+        Raises:
+            DiskError: The copy is incomplete.
+        """
+        await self._walk(f"cannot copy {source}", ["cp", "-aT", "--", str(source), str(target)])
+
     async def measure(self, path: Path) -> int:
         """Return the bytes that a tree takes on disk, or 0 if it does not exist. It may change meanwhile.
 
@@ -232,6 +241,18 @@ class ContainerHost:
         """Return the bytes and the number of entries of several trees together. Otherwise like `measure`."""
         kibibytes, entries = await self._totals(paths, "-k", "--inodes")
         return 1024 * kibibytes, entries
+
+    async def run_module(self, what: str, module: str, *arguments: str) -> bytes:
+        """Run `main` of one of this program's modules with access to all containers' files, and return its output.
+
+        It is not confined, so it must follow no link.
+
+        Raises:
+            DiskError: It failed.
+        """
+        script = f"import sys; sys.path.insert(0, sys.argv[1]); from {module} import main; main(*sys.argv[2:])"
+        top = str(Path(__file__).parents[2])
+        return await self._walk(what, [sys.executable, "-I", "-X", "utf8", "-c", script, top, *arguments])
 
     async def _totals(self, paths: Sequence[Path], *units: str) -> list[int]:
         """Run `du` once for each unit. It fails if a file vanishes under it, but still prints the total."""

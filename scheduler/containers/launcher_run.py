@@ -187,7 +187,7 @@ class Launcher:
     def _container(self) -> int:
         plan = self._plan
         self._prepare()
-        launcher_view.mount_rootfs(len(plan["layers"]), plan["remove"])
+        launcher_view.mount_rootfs(len(plan["layers"]), plan["remove"], is_volatile=plan["is_volatile"])
         launcher_runc.write_config(plan, self._command, self._environment)
         if plan["config"]["root"]["readonly"]:
             calls.make_read_only(CONTAINER_ETC)

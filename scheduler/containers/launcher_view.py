@@ -190,16 +190,18 @@ def mount_image(layers: int, target: str) -> None:
     calls.mount("overlay", target, "overlay", MS_RDONLY, f"userxattr,lowerdir={_lower(layers)}:{LAYERS}/none")
 
 
-def mount_rootfs(layers: int, remove: str) -> None:
-    """Mount an image's layers under an empty writable layer."""
+def mount_rootfs(layers: int, remove: str, *, is_volatile: bool) -> None:
+    """Mount an image's layers under the writable layer, which is that of the previous run if there was one."""
     upper, scratch = f"{WORK}/upper", f"{WORK}/overlay"
-    was_used = os.path.lexists(upper) or os.path.lexists(scratch)
-    if was_used and os.waitpid(calls.spawn([remove, "-rf", upper, scratch]), 0)[1]:
-        raise LaunchError("cannot delete the writable layer of the previous run")
+    # The kernel refuses a scratch folder that a volatile mount has used.
+    if os.path.lexists(scratch) and os.waitpid(calls.spawn([remove, "-rf", scratch]), 0)[1]:
+        raise LaunchError("cannot delete the overlay's scratch folder of the previous run")
     for path in (upper, scratch, ROOTFS):
-        os.mkdir(path)
-    # Without `volatile`, unmounting would sync the node's whole file system for a layer that is about to be deleted.
-    options = f"userxattr,volatile,lowerdir={_lower(layers)},upperdir={upper},workdir={scratch}"
+        if not os.path.lexists(path):
+            os.mkdir(path)
+    options = f"userxattr,lowerdir={_lower(layers)},upperdir={upper},workdir={scratch}"
+    if is_volatile:  # otherwise unmounting syncs the node's whole file system
+        options += ",volatile"
     calls.mount("overlay", ROOTFS, "overlay", 0, options)
 
 

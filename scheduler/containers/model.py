@@ -33,7 +33,7 @@ class Mount:
 class ContainerRun:
     """Makes a `Launch` start a container. Its `command` is the whole argument list, including the entrypoint.
 
-    The launch's `work` folder holds the writable layer in `upper` and `overlay`, which are emptied at every start.
+    The launch's `work` folder holds the writable layer in `upper`, where the next run finds it again.
     It sees the launch's secrets folder only through `mounts`.
     """
 
@@ -54,6 +54,7 @@ class ContainerRun:
     networks: tuple[str, ...] = ()
     is_internal: bool = False
     serves_dns: bool = False  # it needs port 53 for itself
+    is_volatile: bool = False  # its layer is deleted after the run, so it need never reach the disk
 
 
 @dataclass(frozen=True, slots=True)

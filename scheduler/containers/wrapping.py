@@ -130,6 +130,7 @@ def _container(launch: Launch, run: ContainerRun, sandbox: Sandbox) -> dict[str,
         "init": [oci.INIT, "--"] if run.init else [],
         "config": oci.runtime_config(run, hostname, mounts),
         "remove": find_program("rm"),
+        "is_volatile": run.is_volatile,
     }
 
 

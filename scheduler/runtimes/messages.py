@@ -128,6 +128,7 @@ class ReplicaPlan:
     raises_versions: bool = added(30, False)
     main_app: str = added(30, "")  # see `Manifest.main_app`
     folders: tuple[HostFolder, ...] = added(30, ())
+    discards_files: bool = added(31, False)  # see `Manifest.discards_files`
 
     @property
     def writes_to_node(self) -> bool:

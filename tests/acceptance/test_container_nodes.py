@@ -164,11 +164,14 @@ class UsersNode:
     def check_removal(self) -> None:
         """The daemon's user cannot read or delete what the container's user wrote, except in the user namespace."""
         run = self.page("web")
-        fill = "su app -c 'for name in a b c; do head -c 8000000 /dev/zero > /closed/$name; done'"
+        fill = "su app -c 'for name in a b c; do head -c 8000000 /dev/zero > /closed/$name.log; done'"
         self.vm.run(f"freecloud apps exec -n web -- sh -c {shlex.quote(fill)}", user=USER)  # the limit may end it
         self.vm.wait(f"curl -sf http://127.0.0.1:6781/apps/web/ | grep -v {run}")
         assert self.inside("web", "ls /closed") == "file"
         self.sh("freecloud apps remove -y built; freecloud apps remove -y web")
         self.vm.wait(f"! ls -d {self.home}/apps/web-* && ! pgrep slirp4netns")
         self.sh("freecloud volumes rm -y web")
+        self.vm.wait(f"! ls -d {self.home}/apps/.*.web-*")
+        assert "closed/file" in self.sh("freecloud volumes export web --set-aside -o web.tar && tar tf web.tar")
+        self.sh("freecloud volumes rm -y web --set-aside")
         self.vm.wait(f'test -z "$(find {self.home}/apps {self.home}/volumes -uid +99999)"')

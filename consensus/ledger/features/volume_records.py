@@ -7,6 +7,7 @@ from enum import Enum
 from typing import Any
 
 from consensus.ledger.ledger_entries import ForPart
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -147,14 +148,21 @@ class AppVolumes:
 
 @dataclass(frozen=True, slots=True)
 class Leftover:
-    """A folder on a node that no longer holds a volume."""
+    """A folder on a node that no longer holds a volume, or that holds what a replica wrote outside its volumes."""
 
     app: str
     node: NodeId
     name: str
     folder: str
-    is_kept: bool  # it may hold writes that no snapshot has, so only a user deletes it
+    is_kept: bool  # it may hold writes that no snapshot has, so only a user deletes it, unless it expires
     since_ms: int = 0
+    expires_ms: int = added(31, 0)  # of a replica's files: when their node discards them
+    size_bytes: int = added(31, 0)  # of a replica's files
+
+    @property
+    def awaits_user(self) -> bool:
+        """Whether it stays until a user deletes it."""
+        return self.is_kept and not self.expires_ms
 
 
 @dataclass(frozen=True, slots=True)

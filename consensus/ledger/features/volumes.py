@@ -281,10 +281,9 @@ class VolumesState:
     def _tidied(self, change: Tidied, context: Context) -> Result:
         me, known = context.proposer, self.folders_on(context.proposer)
         self.leftovers = tuple(each for each in self.leftovers if each.node != me or each not in change.deleted)
-        found = sorted({(each.app, each.name, each.folder) for each in change.found} - known)
-        self._leave(
-            Leftover(app, me, name, id_, True, context.time_ms) for app, name, id_ in found if _is_valid(app, name, id_)
-        )
+        found = {(each.app, each.name, each.folder): each for each in change.found}
+        new = [found[key] for key in sorted(found.keys() - known) if _is_valid(*key)]
+        self._leave(replace(each, node=me, is_kept=True, since_ms=context.time_ms) for each in new)
         self.dead_repositories = tuple(each for each in self.dead_repositories if each not in change.repositories)
         return done()
 

@@ -33,7 +33,7 @@ def add_volumes(services: Services, plan: Plan) -> None:
         elif record.operation is not None and record.operation.target == node:
             what = f"cancel the {record.operation.kind.value} of the volumes of {app} to {plan.member.name}"
             plan.before_removal.append(Step(what, partial(_cancel, services, plan, app)))
-    kept = [each for each in services.ledger.state.volumes.leftovers if each.is_kept and each.node == node]
+    kept = [each for each in services.ledger.state.volumes.leftovers if each.awaits_user and each.node == node]
     # A recovery sets aside the folders that it leaves. Those are covered by the loss that was accepted with it.
     for app in sorted({each.app for each in kept}):
         names = listed(sorted({f"{app}/{each.name}" for each in kept if each.app == app}))

@@ -43,6 +43,12 @@ async def drain_progress(services: Services, member: Member, left: NodeLeaving) 
         warnings.append(
             f"{member.name} cannot be removed while it has set-aside folders of {kept}; see `freecloud volumes list`"
         )
+    leftovers = services.ledger.state.volumes.leftovers
+    if apps := sorted({e.app for e in leftovers if e.is_kept and e.expires_ms and e.node == member.node_id}):
+        warnings.append(
+            f"{member.name} has set aside files that {', '.join(apps)} wrote outside volumes, and removing it gives "
+            "them up; see `freecloud volumes list`"
+        )
     left["volumes"] = count
     left["warnings"] += warnings
     return count > 0
@@ -68,7 +74,7 @@ async def recovery_advice(services: Services, recovery: Recovery) -> str:
 
 def _set_aside_on(services: Services, member: Member) -> str:
     leftovers = services.ledger.state.volumes.leftovers
-    return ", ".join(sorted({f"{e.app}/{e.name}" for e in leftovers if e.is_kept and e.node == member.node_id}))
+    return ", ".join(sorted({f"{e.app}/{e.name}" for e in leftovers if e.awaits_user and e.node == member.node_id}))
 
 
 async def check_removal(services: Services, member: Member) -> None:

@@ -101,6 +101,8 @@ def set_aside_document(view: ClusterView, leftover: Leftover) -> SetAsideFolder:
         "node": view.name_of(leftover.node),
         "node_up": is_up(view, leftover.node),
         "since": when(leftover.since_ms),
+        "expires_at": when(leftover.expires_ms) or None,
+        "size_bytes": leftover.size_bytes if leftover.expires_ms else None,
     }
 
 

@@ -15,6 +15,7 @@ from consensus.ledger.features.volume_records import Leftover, Reason, Tidied
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.programs import Programs
+from daemon.apps.volumes import replica_files
 from daemon.apps.volumes.context import UserIndex, VolumeContext
 from daemon.apps.volumes.driver import AppDriver
 from daemon.apps.volumes.repositories import Repositories
@@ -22,6 +23,7 @@ from daemon.cluster.core import NodeCore
 from mesh.backoff import Backoff
 from mesh.errors import FailedError, FreecloudError, MissingError, UnavailableError
 from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.runner import Runner
 from scheduler.volumes.attachments import Attachments, VolumeRun
 from scheduler.volumes.contents import Contents, Place
@@ -53,6 +55,7 @@ class VolumeNode:
         self.context = context
         self._drivers: dict[str, AppDriver] = {}
         self._exports = trio.Semaphore(EXPORTS_MAX)
+        self._setting_aside = trio.Lock()  # held while a leftover is recorded, but not in its place yet
         self._deleted_uploads: set[str] = set()
         self._uploads_at = -inf
 
@@ -93,12 +96,17 @@ class VolumeNode:
         except OSError as error:
             raise FailedError(f"cannot take a snapshot of {app}", why=str(error)) from error
 
+    async def set_aside(self, kept: KeptFolder) -> None:
+        async with self._setting_aside:
+            await replica_files.set_aside(self.context, kept)
+
     @asynccontextmanager
     async def pack(self, app: str, name: str, folder: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield a tar archive of a folder that was set aside."""
         context, folders = self.context, self.context.attachments.folders(app)
         await context.latest_record(app)
-        kept = {(each.app, each.name, each.folder) for each in self._leftovers() if each.is_kept}
+        async with self._setting_aside:
+            kept = {(each.app, each.name, each.folder) for each in self._leftovers() if each.is_kept}
         if (app, name, folder) not in kept or not folders.content(name, folder).is_dir():
             raise MissingError(f"this node has no folder {folder} of {app}/{name}")
         place = Place(folders, name, folder)
@@ -125,6 +133,7 @@ class VolumeNode:
                 if not is_checked:
                     await self._report_unknown()
                     is_checked = True
+                due_at = await replica_files.discard_expired(self.context)
                 await self._delete_leftovers()
                 if self.context.core.ledger.is_leader:
                     await self._delete_stored()
@@ -135,7 +144,7 @@ class VolumeNode:
                 await trio.sleep(backoff.failed(0.0))
             else:
                 backoff = Backoff(1.0, 300.0)
-                await wait(inf)
+                await wait(due_at)
 
     async def _report_unknown(self) -> None:
         """Set aside the folders that the cluster state does not know, as after a forced recovery of the mesh."""
@@ -155,7 +164,8 @@ class VolumeNode:
         attachments = self.context.attachments
         for leftover in (each for each in self._leftovers() if not each.is_kept):
             app, folders = leftover.app, attachments.folders(leftover.app)
-            content = folders.content(leftover.name, leftover.folder)
+            async with self._setting_aside:
+                content = folders.content(leftover.name, leftover.folder)
             await attachments.stop(app, partial(_uses, content))
             async with attachments.jobs[app]:
                 await self.context.contents.delete(Place(folders, leftover.name, leftover.folder))

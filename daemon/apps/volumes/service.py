@@ -26,6 +26,7 @@ from mesh.errors import MissingError, ProtocolError
 from mesh.names import NodeId
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.agent.context import RunRole
+from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.runner import Runner
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Launch
@@ -89,6 +90,9 @@ class VolumeService:
 
     async def release(self, app: str) -> None:
         await self._node.context.attachments.release(app)
+
+    async def set_aside(self, kept: KeptFolder) -> None:
+        await self._node.set_aside(kept)
 
     async def fence(self, app: str) -> None:
         await self._node.context.attachments.fence(app)

@@ -150,7 +150,7 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
 
 
 def status_warnings(core: NodeCore) -> list[str]:
-    view, kept = current_view(core), [each for each in core.ledger.state.volumes.leftovers if each.is_kept]
+    view, kept = current_view(core), [each for each in core.ledger.state.volumes.leftovers if each.awaits_user]
     warnings: list[str] = [
         symptom(str(each), each.summary, [each.absent_node], (each.code, each.subject))
         for each in volume_warnings(view)

@@ -27,7 +27,7 @@ from consensus.ledger.ledger_facts import Context, Facts
 from consensus.ledger.ledger_state import LedgerState, is_done
 from consensus.ledger.records import App, ReleaseState
 from daemon.cluster.level_check import LevelCheckedState
-from daemon.monitoring.events.volume_events import volume_event
+from daemon.monitoring.events.volume_events import set_aside_events, volume_event
 from mesh.names import NodeId
 
 
@@ -77,9 +77,11 @@ class _EventEmittingState(LevelCheckedState):
     def run(self, entry: Entry, context: Context) -> Result:
         if type(entry) is not ForPart or entry.part != self.volumes.name:
             return super().run(entry, context)
-        before = dict(self.volumes.apps)
+        before, leftovers = dict(self.volumes.apps), self.volumes.leftovers
         result = super().run(entry, context)
         if event := volume_event(before, self.volumes, self._name):
+            self._tell(context, *event)
+        for event in set_aside_events(leftovers, self.volumes, self._name):
             self._tell(context, *event)
         return result
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Reason, VolumeOperation
+from consensus.ledger.features.volume_records import AppVolumes, Leftover, OperationKind, Reason, VolumeOperation
 from consensus.ledger.features.volumes import VolumesState
+from daemon.base.clock import when
 from mesh.names import NodeId
 
 WORDS = {
@@ -42,6 +43,20 @@ def volume_event(
     if new.problem and new.problem != old.problem:
         return "volume.problem", f"{app}: {new.problem}"
     return None
+
+
+def set_aside_events(
+    before: Sequence[Leftover], after: VolumesState, name_of: Callable[[NodeId], str]
+) -> Iterator[tuple[str, str]]:
+    """Yield an event for each replica whose files one applied entry has set aside."""
+    if after.leftovers is before:
+        return
+    known = {each.folder for each in before}
+    for each in after.leftovers:
+        if each.expires_ms and each.folder not in known:
+            what = f"{name_of(each.node)} keeps files that {each.app} wrote outside its volumes"
+            export = f"freecloud volumes export {each.app}/{each.name} --set-aside {each.folder}"
+            yield "volume.set-aside", f"{what} until {when(each.expires_ms)}; save them with `{export}`"
 
 
 def _describe(app: str, operation: VolumeOperation, name_of: Callable[[NodeId], str]) -> str:

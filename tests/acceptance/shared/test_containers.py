@@ -65,12 +65,12 @@ def test_an_image_serves_from_another_node_with_its_files_and_secrets(mesh, node
 
 
 @pytest.mark.nightly
-def test_a_rollback_and_a_restart_give_a_fresh_container_of_the_stored_image(node, folder):
+def test_a_restart_keeps_the_container_and_a_rollback_gives_a_fresh_one_of_the_stored_image(node, folder):
     deployed(node, folder, "roll", files={"www/index.html": "one"})
     deployed(node, folder, "roll", files={"www/index.html": "two"})
     inside(node, "roll", "echo changed > /www/index.html")
     assert node.run("apps", "restart", "roll").status == 0
-    assert node.get("roll")[2] == b"two"
+    assert node.get("roll")[2] == b"changed\n"
     assert node.run("apps", "rollback", "roll").status == 0
     wait_until("the first image serves", lambda: node.get("roll")[2] == b"one")
     assert (done := node.run("apps", "set", "roll", "env.A=b", "user=app")).status == 0, done.err
@@ -101,6 +101,7 @@ def test_the_images_health_check_decides_and_restarts(node, folder):
     inside(node, "checked", "touch /tmp/ill")
     wait_until("it is restarted", lambda: replica(node, "checked")["restarts"], 90)
     assert "health command: it is ill" in node.run("apps", "logs", "checked").out
+    assert node.run("apps", "remove", "checked").status == 0  # the file stays, and so does the illness
 
 
 @pytest.mark.nightly
@@ -126,10 +127,11 @@ def test_commands_the_database_and_a_bucket_work_as_for_a_process(node, folder):
 @pytest.mark.nightly
 def test_the_writable_layer_counts_against_the_disk_limit(node, folder):
     deployed(node, folder, "flood", "resources: {disk: 4Mi}\n")
-    node.run("apps", "exec", "flood", "--", "sh", "-c", "for n in 1 2 3; do head -c 3000000 /dev/zero > /$n; done")
+    fill = "echo data > /notes; for n in 1 2 3; do head -c 3000000 /dev/zero > /tmp/$n; done"
+    node.run("apps", "exec", "flood", "--", "sh", "-c", fill)
     wait_until("it is restarted", lambda: replica(node, "flood")["restarts"], 120)
     wait_until("it serves again", lambda: node.get("flood")[0] == 200)
-    assert inside(node, "flood", "ls /1 2>/dev/null || echo gone") == "gone\n"
+    assert inside(node, "flood", "cat /notes; ls /tmp/1 2>/dev/null || echo gone") == "data\ngone\n"
     assert "disk limit exceeded" in node.run("apps", "logs", "flood").out
 
 

@@ -191,7 +191,7 @@ async def test_a_power_cut_after_a_deploy_leaves_no_empty_source_file(open_home,
         async with Node(disk.folder, LocalLedger(), VendoredSources()).running() as node:
             start(node, keys)
             await node.until_healthy("web-1")
-            os.link(disk.folder / "apps/web-1/work/app.py", disk.folder / "replica.py")  # a stop deletes its folder
+            os.link(disk.folder / "apps/web-1/work/app.py", disk.folder / "replica.py")  # a stop renames its folder
             await node.runner.stop_all(deadline=trio.current_time() + 30)
         before = sources()
         assert before[disk.folder / "replica.py"] == SERVER.encode()

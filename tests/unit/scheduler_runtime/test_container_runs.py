@@ -65,16 +65,22 @@ async def wait_gone(pids: list[int]) -> None:
 # --- files and users ---------------------------------------------------------------------------------------------
 
 
-async def test_layers_apply_in_order_with_their_deletions_and_each_start_is_fresh(node: Containers) -> None:
+async def test_layers_apply_in_order_with_their_deletions(node: Containers) -> None:
     first = {"data/old": "1", "data/kept": "1", "hidden/inner": "1", "owned": Entry("x", owner=999)}
     second = {"data/.wh.old": "", "data/kept": "2", "hidden/.wh..wh..opq": "", "hidden/new": "2"}
     image_id = await node.unpack(layers=[first, second, *({f"many/{number}": ""} for number in range(20))])
     script = "find /data /hidden -type f | sort; cat /data/kept; echo; stat -c %u /owned; ls /many | wc -l"
-    launch = node.launch(f"{script}; rm -r /data /hidden; mkdir -m 0 /closed; chown 77 /closed", {"image_id": image_id})
-    expected = ["/data/kept", "/hidden/new", "2", "999", "20"]
-    assert (await node.finish(launch))[1] == expected
-    ended, lines = await node.finish(replace(launch, run_id=secrets.token_hex(8)))
-    assert (ended.code, lines) == (0, expected * 2)
+    launch = node.launch(script, {"image_id": image_id})
+    assert (await node.finish(launch))[1] == ["/data/kept", "/hidden/new", "2", "999", "20"]
+
+
+@pytest.mark.parametrize("was_volatile", [False, True], ids=["kept", "mounted by an earlier version"])
+async def test_the_next_run_finds_the_writable_layer_as_it_was(node: Containers, was_volatile: bool) -> None:
+    script = "rm -r /www; mkdir -m 0 /closed; chown 77 /closed"
+    first = node.launch(script, {"is_volatile": was_volatile})
+    await node.finish(first)
+    second = node.launch("test ! -e /www && stat -c '%u %a' /closed", work=first.work)
+    assert (await node.finish(second))[1] == ["77 0"]
 
 
 async def test_the_writable_layer_is_measured_and_deleted_without_following_links(node: Containers, home: Path) -> None:

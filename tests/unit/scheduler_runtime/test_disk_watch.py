@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.disk_watch import DiskWatch, measure
 from tests.unit.scheduler_runtime.users import closed_to_its_user
 
 
@@ -102,3 +102,12 @@ def test_a_soft_limit_applies_only_while_the_disk_is_nearly_full(
     assert large.is_due()
     assert large.look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed while the node's disk is nearly full"
     assert modest.look() is None
+
+
+def test_a_file_that_is_linked_from_a_volume_does_not_count(tmp_path: Path) -> None:
+    (tmp_path / "work").mkdir()
+    for name, link in (("in-volume", "work/linked"), ("work/own", "work/own-again")):
+        (tmp_path / name).write_bytes(bytes(1 << 20))
+        (tmp_path / link).hardlink_to(tmp_path / name)
+    used_bytes, entries = measure((tmp_path / "work",), skips_shared=True)
+    assert (used_bytes >> 20, entries) == (1, 1)

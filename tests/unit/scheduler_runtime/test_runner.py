@@ -326,18 +326,19 @@ async def test_ordinary_replicas_start_and_go_on_without_a_quorum(
 
 
 @pytest.mark.parametrize("hidden", [False, True])
-async def test_an_app_that_floods_the_disk_is_ended_and_starts_with_an_empty_one(
+async def test_an_app_that_floods_the_disk_is_ended_and_starts_without_its_temporary_files(
     tmp_path: Path, ledger: LocalLedger, sources: Sources, hidden: bool
 ) -> None:
     flood = f"""
 import os
 floods = []
 if not os.path.exists("../flooded"):
+    open("notes.txt", "w").write("data")
     for number in range(20):
-        floods.append(open(f"flood-{{number}}", "wb", 0))
+        floods.append(open(f"flood-{{number}}.tmp", "wb", 0))
         floods[-1].write(bytes(1 << 20))
         if {hidden}:
-            os.unlink(f"flood-{{number}}")
+            os.unlink(f"flood-{{number}}.tmp")
 """
     sources.bundles["flood"] = {"app.py": flood + SERVER}
     async with Node(tmp_path, ledger, sources).running() as node:
@@ -347,11 +348,12 @@ if not os.path.exists("../flooded"):
         assert "MiB of disk used, 10 MiB allowed" in reports[0].detail
         (tmp_path / "apps" / "web-1" / "flooded").touch()
         await node.until_healthy("web-1", restarts=1)
-        assert not (tmp_path / "apps" / "web-1" / "work" / "flood-1").exists()
+        assert not (tmp_path / "apps" / "web-1" / "work" / "flood-1.tmp").exists()
+        assert (tmp_path / "apps" / "web-1" / "work" / "notes.txt").read_text() == "data"
         await end(node)
 
 
-@pytest.mark.parametrize("clear", [replica_files.empty, replica_files.remove_folder])
+@pytest.mark.parametrize("clear", [replica_files.remove_work, replica_files.remove_folder])
 def test_folders_that_an_app_has_closed_go_like_others(open_home: Path, clear: Callable[[ReplicaFolder], None]) -> None:
     """Go does so with its modules. Half of a source that stays would be taken for all of it at the next start."""
     folder = ReplicaFolder(open_home / "web-1")
@@ -364,7 +366,7 @@ def test_folders_that_an_app_has_closed_go_like_others(open_home: Path, clear: C
     assert open_home.stat().st_mode & 0o777 == 0o711
 
 
-async def test_a_folder_without_a_readable_record_is_cleaned_up(
+async def test_a_folder_without_a_readable_record_loses_its_processes(
     tmp_path: Path, ledger: LocalLedger, sources: Sources
 ) -> None:
     ledger.deploy(MANIFEST, "source")

@@ -10,6 +10,7 @@ import trio
 import trio.testing
 
 from consensus.ledger.ledger_entries import MarkBack, MarkOut
+from gossip.record import ReplicaHealth, ReplicaReport
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.unit.scheduler_runtime.node import MANIFEST, LocalLedger, Node, Sources
 
@@ -28,7 +29,7 @@ class Held:
     def __init__(self, plan: ReplicaPlan, around: object, **_: Any) -> None:
         self.plan = plan
         self.retiring = False
-        self.report = None
+        self.report = ReplicaReport(plan.replica_id, plan.app, 1, 0, ReplicaHealth.STARTING, 0, 0, "")
         self.end, self.ended = trio.Event(), trio.Event()
         Held.last = self
 

@@ -1,0 +1,98 @@
+"""What a replica writes outside its volumes survives restarts, and is set aside when its release goes."""
+
+import tarfile
+
+import pytest
+
+from tests.acceptance.shared.test_containers import deployed, inside, replica
+from tests.e2e import images
+from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.volume_commands import run_volumes
+from tests.unit.scheduler_runtime.node import SERVER
+from tests.unit.scheduler_runtime.targets import require_own_network
+
+
+@pytest.fixture
+def mesh(tmp_path):
+    with cluster(tmp_path / "mesh") as made:
+        yield made
+
+
+def run(node, *words):
+    done = node.run(*words)
+    assert done.status == 0, done.out + done.err
+    return done
+
+
+def placed(node, app):
+    return node.client.get(f"/v1/apps/{app}")["placed"]
+
+
+def wait_set_aside(node):
+    [folder] = wait_until("the files are set aside", lambda: node.client.get("/v1/volumes")["set_aside"])
+    return folder
+
+
+def exported(node, app, archive):
+    """Return the content and the owner of each set-aside file."""
+    run(node, "volumes", "export", app, "--set-aside", "--output", str(archive))
+    with tarfile.open(archive) as opened:
+        return {each.name: (opened.extractfile(each).read(), each.uid) for each in opened if each.isfile()}
+
+
+@pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))
+def test_a_container_keeps_its_layer_until_a_new_release_sets_it_aside(mesh, tmp_path):
+    require_own_network()
+    [node] = mesh.start(1)
+    deployed(node, tmp_path, "board", files={"www/old": "of the image"})
+    inside(node, "board", "echo kept > /www/note; chown 77 /www/note; rm /www/old; echo scratch > /tmp/file")
+
+    def check_files():
+        wait_until("it serves its file", lambda: node.get("board", "/note")[2] == b"kept\n")
+        assert inside(node, "board", "echo $(stat -c %u /www/note) $(ls /www)") == "77 index.html note\n"
+
+    run(node, "apps", "restart", "board")
+    assert replica(node, "board")["id"] == "board-2"
+    check_files()
+    run(node, "apps", "stop", "board")
+    run(node, "apps", "start", "board")
+    check_files()
+    run(node, "down")
+    node.up()
+    check_files()
+    assert not run_volumes(node, "list")["set_aside"]
+
+    deployed(node, tmp_path, "board", files={"www/old": "of the next image"})
+    assert wait_set_aside(node)["name"] == "replica-3"
+    assert node.get("board", "/note")[0] == 404
+    assert exported(node, "board", tmp_path / "board-files.tar") == {"www/note": (b"kept\n", 77)}
+    assert "volume.set-aside" in run(node, "events").out
+    assert not [each for each in node.status()["warnings"] if "board" in each]
+    run_volumes(node, "rm", "board", "--set-aside", "--yes")
+    wait_until("they are deleted", lambda: not (node.home / "volumes/board").exists())
+
+
+def test_replicas_restart_on_their_own_files_which_outlast_a_drain_and_delay_no_removal(mesh, tmp_path):
+    first, second = mesh.start(2)
+    (tmp_path / "web").mkdir()
+    (tmp_path / "web/app.py").write_text(SERVER)
+    (tmp_path / "web/app.yaml").write_text("name: web\ncommand: python app.py\nreplicas: 2\n")
+    run(first, "deploy", str(tmp_path / "web"))
+    homes = {node.name: node.home for node in mesh.nodes}
+
+    def notes():
+        return {each["node"]: homes[each["node"]] / "apps" / each["id"] / "work/note" for each in placed(first, "web")}
+
+    for name, path in notes().items():
+        path.write_text(name)
+    for verbs in (["restart"], ["stop", "start"]):
+        for verb in verbs:
+            run(first, "apps", verb, "web")
+        assert {name: path.read_text() for name, path in notes().items()} == {name: name for name in homes}
+
+    run(first, "nodes", "drain", second.name, "--wait")
+    folder = wait_set_aside(first)
+    assert (folder["node"], bool(folder["expires_at"])) == (second.name, True)
+    assert exported(first, "web", tmp_path / "web-files.tar") == {"note": (second.name.encode(), 0)}
+    run(first, "nodes", "remove", second.name)
+    assert not run_volumes(first, "list")["set_aside"]

@@ -78,6 +78,7 @@ SUBJECTS: dict[str, Ask] = {
     "installation": _names("/v1/catalog", "installations"),
     "node": _names("/v1/nodes", "nodes"),
     "project": _names("/v1/projects", "projects"),
+    "removed app": _names("/v1/removed-apps", "apps"),
     "remote": _names("/v1/remotes", "remotes"),
     "volume": _names("/v1/volumes", "volumes", "app"),
     "secret": _names("/v1/secrets", "secrets"),

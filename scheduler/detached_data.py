@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
-from consensus.ledger.records import ReleaseState
+from consensus.ledger.records import Release, ReleaseState
 from scheduler.manifest.flat_yaml import flatten
 from scheduler.manifest.manifest import ENGINE, Manifest, VolumeSpec, decode_manifest
 from scheduler.manifest.servers import SERVERS
@@ -23,26 +23,26 @@ VolumeId = tuple[str, str]
 def detached_data(state: LedgerState, draft: Draft) -> list[str]:
     """Describe the data that an app has now and that this release would not give it, one sentence each."""
     app = state.apps.get(draft.manifest.name)
-    if draft.base is None or app is None:
+    base = draft.removed if app is None else draft.base
+    if base is None:
         return []
-    before, after = decode_manifest(draft.base.manifest), draft.manifest
-    has_run = app.state is not ReleaseState.FAILED or bool(app.previous_stable)
+    before, after = decode_manifest(base.manifest), draft.manifest
+    has_run = app is None or app.state is not ReleaseState.FAILED or bool(app.previous_stable)
     lost = []
-    if not _gives_up_volumes(draft):
+    if not _gives_up_volumes(draft, base):
         lost += _volumes(before, after, _existing_volumes(state, has_run=has_run))
     if has_run:
         lost += _databases(state, before, after)
         if before.bucket and before.bucket != after.bucket:
             lost.append(f"the bucket {before.bucket}")
-    return [f"{app.name} would no longer use {each}" for each in lost]
+    return [f"{after.name} would no longer use {each}" for each in lost]
 
 
-def _gives_up_volumes(draft: Draft) -> bool:
+def _gives_up_volumes(draft: Draft, base: Release) -> bool:
     """Check for `volumes: {}`. It does not count if the app.yaml had it before a stored setting added the volumes."""
-    assert draft.base is not None
     if flatten(draft.text).get("volumes") != "{}":
         return False
-    return "volumes" in dict(draft.manifest.stored) or flatten(draft.base.manifest_text).get("volumes") != "{}"
+    return "volumes" in dict(draft.manifest.stored) or flatten(base.manifest_text).get("volumes") != "{}"
 
 
 def _existing_volumes(state: LedgerState, *, has_run: bool) -> set[VolumeId]:

@@ -178,8 +178,14 @@ class Scheduler:
             )
         return self._me, *others
 
-    async def draft(self, file: AppYaml, unedited: AppYaml | None = None, *, deadline: float | None) -> Draft:
-        """Combine an app.yaml with the app's stored settings. Without a deadline, they may be out of date."""
+    async def draft(
+        self, file: AppYaml, unedited: AppYaml | None = None, *, removed: Release | None = None, deadline: float | None
+    ) -> Draft:
+        """Combine an app.yaml with the app's stored settings. Without a deadline, they may be out of date.
+
+        Args:
+            removed: The last release of a removed app of that name, as the base.
+        """
         from scheduler.manifest.drafts import draft_deploy
 
         name = file.manifest.name
@@ -188,10 +194,17 @@ class Scheduler:
         kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
         app = self._ledger.state.apps.get(name)
         has_run = app is not None and (app.state is not ReleaseState.FAILED or bool(app.previous_stable))
-        return self._pinned(draft_deploy(file, self._current(name), unedited, kept=kept, has_run=has_run))
+        base = removed or self._current(name)
+        return self._pinned(draft_deploy(file, base, unedited, kept=kept, has_run=has_run or removed is not None))
 
     async def draft_installed(
-        self, file: AppYaml, installed: Installed, values: Mapping[str, str], *, deadline: float
+        self,
+        file: AppYaml,
+        installed: Installed,
+        values: Mapping[str, str],
+        *,
+        removed: Release | None = None,
+        deadline: float,
     ) -> Draft:
         """Draft a release of an app from the catalog; see `draft_installed`."""
         from scheduler.manifest.drafts import draft_installed
@@ -199,7 +212,7 @@ class Scheduler:
         await self._ledger.read_barrier(deadline=deadline)
         name = file.manifest.name
         kept = settings_after_rollback(self._ledger.state, name, is_deploy=True)
-        return self._pinned(draft_installed(file, self._current(name), installed, values, kept=kept))
+        return self._pinned(draft_installed(file, removed or self._current(name), installed, values, kept=kept))
 
     async def draft_change(
         self, app: str, values: Mapping[str, str], unset: Sequence[str], remove: Sequence[str] = (), *, deadline: float

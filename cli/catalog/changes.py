@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 from cli import output
 from cli.catalog.installations import print_installation
 from cli.commands.app_ports import print_published_by_app
+from cli.commands.removed_apps import find_kept, require_reuse
 from cli.compose.progress import print_problems, stream_project
 from cli.options import client_of
 from cli.project.mount_flag import mounted_folders
@@ -21,7 +22,7 @@ from daemon.client import Client, segment
 from mesh.errors import RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.catalog import CatalogLine, CatalogQuestion, CatalogUpdate
+    from daemon.documents.catalog import CatalogEntry, CatalogLine, CatalogQuestion, CatalogUpdate
 
 PLAN_S = 120.0
 
@@ -33,13 +34,27 @@ def install(options: argparse.Namespace) -> int:
     request = _request(options, client)
     if "entry" not in request and "bundle" not in request:
         raise UsageError("no entry is named", hint="choose one from `freecloud catalog list`, or add --from DIR")
+    request |= {"name": options.name or "", "reuse_data": options.reuse_data}
     if _may_ask(options):
-        source = {key: value for key, value in request.items() if key != "answers"}
-        request["answers"] |= _ask(client.post("/v1/catalog/check", source)["questions"], request["answers"])
-    request |= {"name": options.name or "", "reuse_data": options.reuse_data} | (
-        {"folders": folders} if folders else {}
-    )
+        _complete_install(client, request)
+    if folders:
+        request["folders"] = folders
     return _follow(options, client, "/v1/installations", request, shows_password=True)
+
+
+def _complete_install(client: Client, request: dict[str, Any]) -> None:
+    """Offer the data of a removed program of that name, and ask the questions that it has not answered."""
+    source: dict[str, Any] = {key: request[key] for key in ("entry", "bundle") if key in request}
+    entry: CatalogEntry = client.post("/v1/catalog/check", source)
+    name = request["name"] or entry["name"]
+    kept = find_kept(client, name)
+    same = next((app for app in kept if app["name"] == name and app["entry"] == entry["name"]), None)
+    if kept and not request["reuse_data"]:
+        require_reuse(name, kept, default=same is not None)
+        request["reuse_data"] = True
+    answered = () if same is None else {*same["answers"], *same["secrets"]}
+    open_questions = [each for each in entry["questions"] if each["name"] not in answered]
+    request["answers"] |= _ask(open_questions, request["answers"])
 
 
 def update(options: argparse.Namespace) -> int:

@@ -30,7 +30,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     about(new, "entry", "entry", nargs="?", help="entry name (see `freecloud catalog list`)")
     new.add_argument("--name", help="name of the app (default: that of the entry)")
     add_mount_flag(new)
-    new.add_argument("--reuse-data", action="store_true", help="use the volumes and database of a removed app")
+    new.add_argument("--reuse-data", action="store_true", help="use the data, secrets and answers of a removed app")
+    add_detach_flag(new)
     _add_entry_flags(new, "take the default answers without asking")
 
     summary = "save a program's data, and update it to the entry's version"

@@ -7,7 +7,17 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.app_states import app_state
-from cli.commands import app_copy, app_exec, app_packages, app_ports, app_removal, app_settings, app_uses, autoscaling
+from cli.commands import (
+    app_copy,
+    app_exec,
+    app_packages,
+    app_ports,
+    app_removal,
+    app_settings,
+    app_uses,
+    autoscaling,
+    removed_apps,
+)
 from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, add_line_count, client_of, verb, verbs
@@ -71,8 +81,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
     _named(place, "restart", "replace an app's replicas one by one", restart_app, "freecloud apps restart web")
     _named(place, "runs", "list recent release commands and cron runs", list_runs, "freecloud apps runs web")
-    summary = "stop an app, and delete its releases, secrets and domains"
+    summary = "stop an app, and delete its releases and domains; its data stays"
     app_removal.configure(_named(place, "remove", summary, app_removal.run, "freecloud apps remove web --dry-run"))
+    removed_apps.add_verbs(place)
     summary, example = "copy files to or from a replica", "freecloud apps cp web:/etc/app.ini ."
     app_copy.configure(verb(place, "cp", summary, app_copy.run, example))
     app_exec.configure(

@@ -13,6 +13,7 @@ from cli import output
 from cli.commands.app_ports import note_planned, show_planned
 from cli.commands.deploy_git import add_git_flags, deploy_url, is_git_deploy
 from cli.commands.deploy_progress import add_page_check_flag, follow_rollout
+from cli.commands.removed_apps import add_reuse_flag, offer_kept_data
 from cli.consent import add_detach_flag, warn_of_detached
 from cli.options import client_of, common
 from cli.project.deploy_flags import add_container_flags, check_flags, compose_files, refuse_compose_flags, take_folder
@@ -72,6 +73,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     )
     add_page_check_flag(parser)
     add_detach_flag(parser)
+    add_reuse_flag(parser)
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     parser.add_argument(
         "--provider", metavar="NAME", help="publish a static site at vercel or netlify instead of in the mesh"
@@ -237,6 +239,8 @@ def _prepare_app(
     request = DeployRequest(client, chosen, given, text, checked, output)
     if archives and given.path is not None:
         _check_archives(options, given.path, request, archives)
+    if not options.plan:
+        offer_kept_data(options, client, request.app)
     request.check(None if options.plan or options.json else questions.ask)
     if options.plan:
         _plan(options, request)

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.commands.deploy_progress import follow_rollout
+from cli.commands.removed_apps import offer_kept_data
 from cli.options import client_of, duration_ms
 from mesh.errors import UsageError
 
@@ -54,7 +55,10 @@ def deploy_url(options: argparse.Namespace, secrets: Mapping[str, str]) -> int:
         request["poll_s"] = duration_ms(options.every) // 1000
     if options.dockerfile:
         request["dockerfile"] = "" if options.dockerfile is True else options.dockerfile
-    return follow_rollout(options, client_of(options), "/v1/git/deploys", request | {"secrets": secrets})
+    client = client_of(options)
+    # The node detects the name after its fetch. It is usually that of the repository.
+    offer_kept_data(options, client, options.name or re.sub(r".*[/:]|\.git$", "", options.folder.rstrip("/")).lower())
+    return follow_rollout(options, client, "/v1/git/deploys", request | {"secrets": secrets})
 
 
 def _used(options: argparse.Namespace, flags: tuple[str, ...]) -> list[str]:

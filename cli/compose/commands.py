@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from cli import confirmation, output
 from cli.app_states import app_state, state_name
 from cli.commands.app_ports import print_published_by_app
-from cli.commands.app_removal import removal_lines
+from cli.commands.app_removal import purge_advice, removal_lines
 from cli.commands.app_urls import usable_urls
 from cli.options import about, add_line_count, client_of, verb, verbs
 from daemon.client import segment
@@ -41,10 +41,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     back.add_argument("--keep-data", action="store_true", help="return only the releases and variables")
     back.add_argument("--dry-run", "--plan", action="store_true", help="show what would be lost, and all checkpoints")
     back.add_argument("-y", "--yes", action="store_true", help="do not ask")
-    summary = "remove all apps of a project; their volumes stay"
+    summary = "remove all apps of a project; their data stays, with their secrets and settings"
     removal = _named(place, "rm", summary, remove_project, "freecloud projects rm blog --dry-run")
     removal.add_argument("--dry-run", "--plan", action="store_true", help="show what would be deleted; change nothing")
-    confirmation.add_flags(removal, "removing")
+    confirmation.add_terminal_flags(removal)
 
 
 def _named(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -141,7 +141,7 @@ def roll_back(options: argparse.Namespace) -> int:
 
 def remove_project(options: argparse.Namespace) -> int:
     client, path = client_of(options), f"/v1/projects/{segment(options.project)}"
-    if not options.dry_run and confirmation.is_wanted(options):
+    if not options.dry_run and confirmation.is_due(options):
         for line in _removal_lines(client.get(f"{path}/removal")):
             output.note(line)
         confirmation.require(f"Remove the project {options.project}?")
@@ -158,5 +158,5 @@ def remove_project(options: argparse.Namespace) -> int:
 def _removal_lines(answer: ProjectRemoved) -> Iterator[str]:
     for app in answer["apps"]:
         yield from removal_lines(app)
-    if any(app["effects"]["volumes"] for app in answer["apps"]):
-        yield f"the volumes stay, and the next deploy of the project {answer['name']} uses them again"
+    if any(app.get("kept") for app in answer["apps"]):
+        yield purge_advice(answer["name"])

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, BinaryIO, cast
 
 from cli import output
+from cli.commands.removed_apps import offer_kept_data
 from cli.compose.host_folders import HostFolders
 from cli.compose.progress import follow_project, print_plan
 from cli.options import client_of
@@ -93,6 +94,7 @@ def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
     if options.plan:
         _check_room(client, local.root, plan)
         return print_plan(options, plan)
+    offer_kept_data(options, client, plan["project"])
     undecided = [each for each in plan["folders"] if each["choice"] is None]
     answers = _ask([each for each in undecided if "empty_volume" not in each], local.root, host)
     answers |= _ask_to_start_empty([each for each in undecided if "empty_volume" in each], host)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from cli import confirmation, output
 from cli.options import client_of
 from cli.volumes.names import path_of, split_name, whole_app
 from daemon.base.sizes import format_size
-from mesh.errors import FailedError, RefusedError, UsageError
+from mesh.errors import FailedError
 
 if TYPE_CHECKING:
     from daemon.documents.volumes import VolumeOperation, VolumeProgress, VolumesRemoved
@@ -91,7 +91,7 @@ def recover(options: argparse.Namespace) -> int:
     app, body = whole_app(options.app), {"node": options.to, "force": options.force}
     if not options.yes:
         plan: VolumeProgress = client_of(options).post(path_of(app, "recover"), body | {"dry_run": True})
-        _confirm("a recovery", plan["warnings"], f"Recover {app} on {plan['node']}?")
+        confirmation.require_for_loss("a recovery", plan["warnings"], f"Recover {app} on {plan['node']}?")
         body["node"] = plan["node"]
     return _run(options, app, "recover", body)
 
@@ -115,7 +115,7 @@ def remove(options: argparse.Namespace) -> int:
     query = {"volume": name, "id": options.set_aside if isinstance(options.set_aside, str) else None}
     if not options.yes:
         losses = [f"this permanently deletes {each}" for each in _removed(client.delete(path, dry_run=1, **query))]
-        _confirm("deleting data", losses, "Delete?")
+        confirmation.require_for_loss("deleting data", losses, "Delete?")
     answer: VolumesRemoved = client.delete(path, **query)
     if options.json:
         output.result(answer)
@@ -133,14 +133,3 @@ def _removed(answer: VolumesRemoved) -> list[str]:
         ),
         *(f"the set-aside folder {one['id']} of {app}/{one['name']} on {one['node']}" for one in answer["set_aside"]),
     ]
-
-
-def _confirm(action: str, losses: Sequence[str], question: str) -> None:
-    from cli.providers import prompts
-
-    if not prompts.can_ask():
-        raise UsageError(f"{action} needs confirmation", why="; ".join(losses), hint="add --yes")
-    for loss in losses:
-        output.note(loss)
-    if not prompts.confirm(question, default=False):
-        raise RefusedError("nothing was changed", why="the answer was no")

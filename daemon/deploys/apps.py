@@ -11,6 +11,7 @@ from daemon.deploys.caller import Caller, require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.order import DeployOrder
+from daemon.deploys.removed.reuse import draft_app, draft_program
 from daemon.deploys.steps.checks import check_draft, require_mounts
 from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
@@ -96,10 +97,10 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
     require_own_manifest(caller.principal, deployment.manifest)
     deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
     if (installed := deployment.installed) is None:
-        draft = await services.scheduler.draft(deployment.manifest, deployment.unedited, deadline=deadline)
+        draft = await draft_app(services, deployment.manifest, deployment.unedited, deadline=deadline)
     else:
         file, settings = deployment.manifest, deployment.settings
-        draft = await services.scheduler.draft_installed(file, installed, settings, deadline=deadline)
+        draft = await draft_program(services, file, installed, settings, deadline=deadline)
     if draft.manifest.container is None and deployment.bundle is None:
         raise UsageError("required field 'bundle' is missing")
     if draft.manifest.container is None and deployment.images:

@@ -13,6 +13,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.apps import Deployment, with_main_app
 from daemon.deploys.caller import require_own_manifest
 from daemon.deploys.components import AppComponents
+from daemon.deploys.removed.reuse import describe_reuse, draft_app
 from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
@@ -49,7 +50,7 @@ async def plan_deploy(
     require_own_manifest(principal, file)
     deadline = change_deadline(services)
     barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
-    draft = await services.scheduler.draft(file, unedited, deadline=barrier)
+    draft = await draft_app(services, file, unedited, deadline=barrier)
     kept: list[Step] = []
     warnings: list[str] = []
     if source is not None:
@@ -99,6 +100,8 @@ async def _describe(services: AppComponents, principal: Principal, draft: Draft,
         "detached": detached,
         "volumes": [{"name": each.name, "kind": each.kind, "path": each.path} for each in draft.manifest.volumes],
     }
+    if kept := await describe_reuse(services, [draft.manifest.name]):
+        preview["kept"] = kept
     if (container := draft.manifest.container) is not None:
         from daemon.deploys.views.container_inputs import container_inputs
         from daemon.deploys.views.container_limits import describe_limits

@@ -1,8 +1,8 @@
-"""Removes an app, and describes what that destroys."""
+"""Removes an app, and describes what that deletes and keeps."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
@@ -21,7 +21,7 @@ from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
 from daemon.web.auth import app_of
-from mesh.errors import DamagedError, MissingError, RefusedError
+from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError
 from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.manifest.servers import SERVERS
 from scheduler.shared_databases import check_removable, databases_in_use
@@ -31,7 +31,7 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
     """Remove an app with its processes, and revoke its credentials. Its secrets and settings stay with its data."""
     deadline = change_deadline(services)
     await services.ledger.read_barrier(deadline=deadline)
-    removed = describe_removal(services, name)
+    (removed,) = await describe_removals(services, [name])
     await _end_automatic_deploys(services, name, deadline)
     for process in process_apps(services.ledger.state, name):
         await remove_app(services, process)
@@ -96,13 +96,34 @@ async def _forget_project(services: AppComponents, name: str, deadline: float) -
                 await services.ledger.propose(RemoveSecret(record), deadline=deadline)
 
 
-def describe_removal(services: AppComponents, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:
-    """Return the preview of a removal. The apps in `along_with` are removed too.
+async def describe_removals(services: AppComponents, names: Sequence[str]) -> list[AppRemoved]:
+    """Return the preview of removing these apps together.
 
     Raises:
         MissingError: There is no such app.
         RefusedError: Other apps use its database.
     """
+    from daemon.deploys.removed.inventory import take_inventory
+    from daemon.deploys.removed.records import record_of_running
+    from daemon.deploys.removed.views import kept_document
+
+    previews = {name: describe_removal(services, name, along_with=names) for name in names}
+    apps = {name: [name, *preview["effects"].get("processes", ())] for name, preview in previews.items()}
+    group = {app for each in apps.values() for app in each}
+    try:
+        inventory = await take_inventory(services, [record_of_running(services, app) for app in group])
+    except FreecloudError as error:  # the removal keeps the data and its keys in any case
+        for name, preview in previews.items():
+            preview["warnings"] = [f"cannot list the data that stays of {name}: {error}"]
+        return list(previews.values())
+    for name, preview in previews.items():
+        if kept := [kept_document(inventory, app, group) for app in apps[name] if inventory.holdings(app)]:
+            preview["kept"] = kept
+    return list(previews.values())
+
+
+def describe_removal(services: AppComponents, name: str, *, along_with: Collection[str] = ()) -> AppRemoved:
+    """Describe one app's removal, without the list of what stays. The apps in `along_with` are removed too."""
     state, app, keys = services.ledger.state, app_document(services, name), bucket_secret(name, "")
     processes = [each for each in process_apps(state, name) if each not in along_with]
     for each in (name, *processes):

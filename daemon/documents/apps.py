@@ -6,6 +6,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.git import CommitDetails, FollowedBranch
 from daemon.documents.ingress import Exposure, ReplicaScore
+from daemon.documents.removed_apps import KeptApp
 from daemon.documents.volumes import Volume
 
 AppState = Literal["rolling", "stable", "failed"]
@@ -416,6 +417,7 @@ class Plan(TypedDict):
     volumes: NotRequired[list[PlannedVolume]]  # With `listing`, also those that the deploy adds for the source's data
     warnings: NotRequired[list[str]]  # About data in the source that no volume can keep
     wanted: NotRequired[list[str]]  # Files to add to `texts`; if present, the rest is empty and the request is repeated
+    kept: NotRequired[list[KeptApp]]  # The removed app whose data it gets back; absent if there is none
     container: NotRequired[ContainerInputs]  # Present if the release is a container
     limits: NotRequired[list[str]]  # A container's limits, one phrase each, with the responding node's settings
     ports: NotRequired[list[PlannedPort]]  # A container's published ports; `app_port` is 0 if its image decides
@@ -491,7 +493,7 @@ class RemovalEffects(TypedDict):
 
     replicas: list[str]  # Ids of the replicas that are stopped
     releases: list[int]  # Releases that are deleted
-    secrets: list[str]  # Names of the app's own secrets, which are deleted
+    secrets: list[str]  # Names of the app's own secrets, which are deleted unless `kept` has them
     domains: list[str]  # Custom domains that are freed; their certificates are deleted
     cron_jobs: list[str]  # Names of the cron jobs that end
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
@@ -512,6 +514,8 @@ class AppRemoved(TypedDict):
     done: bool  # False in a preview
     effects: RemovalEffects  # What the removal stops, deletes and keeps
     sites: NotRequired[list[Site]]  # Its sites at providers, which stay online; absent if it has none
+    kept: NotRequired[list[KeptApp]]  # What stays of the app and its processes; absent if they hold no data
+    warnings: NotRequired[list[str]]  # Why `kept` could not be determined; absent if it could
 
 
 class LogLine(TypedDict):

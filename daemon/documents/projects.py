@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.apps import AppRemoved, AppSummary, DeployLine, LogLine, PlannedPort, PublishedPort
+from daemon.documents.removed_apps import KeptApp
 from daemon.documents.volumes import Volume
 
 FolderChoice = Literal["import", "ship", "empty"]
@@ -52,6 +53,7 @@ class ProjectPlan(TypedDict):
     orphans: list[str]  # Apps of the project whose service has left the file; `prune` removes them
     notes: list[str]  # Ignored keys and other things to know, one sentence each
     detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
+    kept: NotRequired[list[KeptApp]]  # Removed apps whose data its services get back; absent if there is none
     without: NotRequired[list[str]]  # Unsupported keys that are left out, by the request or by an earlier deploy
 
 

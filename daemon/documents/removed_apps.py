@@ -10,9 +10,7 @@ DataKind = Literal["volume", "set_aside", "postgres", "tables", "bucket", "serve
 class KeptData(TypedDict):
     """One part of a removed app's data."""
 
-    kind: (
-        DataKind  # `tables` are in the built-in engine, `server` is such as its Redis, and `app` is another app's data
-    )
+    kind: DataKind  # `tables` are in the built-in engine; `server` is its Redis, MongoDB or MySQL; `app` is another's
     name: str  # Name of the volume as APP/NAME, or of the database, schema, bucket, folder or app
     text: str  # Description, such as "the volume blog/data"
     used_by: list[str]  # Other apps and access keys that use it
@@ -29,6 +27,18 @@ class KeptApp(TypedDict):
     data: list[KeptData]  # Its data
     secrets: list[str]  # Names of its own secrets
     settings: list[str]  # Keys of its stored settings
-    answers: dict[
-        str, str
-    ]  # Its answers to the entry's questions, except secret ones; empty without the scope `deploy`
+    answers: dict[str, str]  # Its answers to the entry's questions, except secret ones; needs the scope `deploy`
+
+
+class RemovedApps(TypedDict):
+    """The removed apps that still hold data."""
+
+    apps: list[KeptApp]  # Sorted by name
+
+
+class AppsPurged(TypedDict):
+    """The result of deleting a removed app's data, secrets and settings, or its preview."""
+
+    name: str  # Name of the app or project
+    done: bool  # False in a preview
+    apps: list[KeptApp]  # What each app held before

@@ -10,7 +10,7 @@ An app that is bound to a database on the managed PostgreSQL server logs in with
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import trio
@@ -113,6 +113,15 @@ class AppDatabases:
                 raise
             return False
         return True
+
+    async def drop_tables(self, app: str, outside: Iterable[tuple[str, str]], *, deadline: float) -> None:
+        """Drop an app's schema in the built-in engine, and these tables of other schemas, in one transaction."""
+        from daemon.sql.dump.dumped_objects import identifier
+
+        statements = [
+            f"DROP TABLE IF EXISTS {identifier(schema)}.{identifier(name)} CASCADE" for schema, name in outside
+        ]
+        await self._tell("; ".join([*statements, f"DROP SCHEMA IF EXISTS {role_of(app)} CASCADE"]), deadline)
 
     async def open_engine(self, app: str, engine: str, instances: Instances, *, deadline: float) -> None:
         """Give an app access to the database that its manifest names as the engine.

@@ -26,6 +26,7 @@ from daemon.api.apps import (
     image_store,
     ingress,
     registries,
+    removed,
     secrets,
 )
 from daemon.api.apps import shares as host_shares
@@ -157,6 +158,8 @@ FEATURES = (
     ),
     Feature(
         "removed apps",
+        removed.OPERATIONS,
+        warnings={"removed apps": removed.status_warnings},
         tasks={"removed apps": lambda s: partial(expire_records, s)},
         secret_kinds={REMOVED_APP: Treatment.AFTER_APPS},
     ),

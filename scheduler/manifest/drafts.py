@@ -51,6 +51,7 @@ class Draft:
     base: Release | None  # the app's current release; the draft is valid only as its successor
     notices: tuple[str, ...] = ()
     joining: Joining | None = None
+    removed: Release | None = None  # without a base, the last release of the removed app whose data it gets
 
 
 def draft_deploy(

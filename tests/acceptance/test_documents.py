@@ -226,6 +226,7 @@ RUN_ELSEWHERE = (
     *("join", "recover"),  # after `COMMANDS`, in the same test
     *("users sessions", "users end-session"),  # they need a session; test_accounts.py
     *("auth login --mesh", "auth logout --mesh", "auth status --mesh", "auth meshes"),  # test_mesh_login.py
+    *("apps removed", "apps purge"),  # see OF_REMOVED_APPS
     "apps cp",  # test_project_habits.py
     "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py
@@ -308,13 +309,16 @@ OF_GIT = {name for name, kind in vars(git).items() if is_typeddict(kind)}
 OF_DNS = {name for name, kind in vars(dns).items() if is_typeddict(kind)}
 """test_dns.py has a name server, and checks these documents and commands."""
 
+OF_REMOVED_APPS = {"AppsPurged", "KeptApp", "KeptData", "RemovedApps"}
+"""test_removed_apps.py checks these documents and commands."""
+
 OF_SHARES = {"HostShare", "HostShares"}
 """test_shares.py checks these documents and commands."""
 
 OF_CATALOG = {name for name, kind in vars(catalog).items() if is_typeddict(kind)}
 """test_catalog.py checks these documents and commands."""
 
-ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders")
+ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders", "/v1/removed-apps")
 ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement")
 ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/apps/{name}/files", "/v1/imports/check")  # test_project_habits.py
@@ -474,7 +478,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     every = {(method.upper(), path) for path, methods in ask.paths.items() for method in methods}
     assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
     of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
-    elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | OF_DNS | OF_CATALOG | OF_SHARES | of_postgres
+    elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | OF_DNS | OF_CATALOG | OF_SHARES | OF_REMOVED_APPS | of_postgres
     assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - elsewhere == NEVER_MET
 
 

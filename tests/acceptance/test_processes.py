@@ -374,8 +374,5 @@ def test_a_project_that_needs_redis_gets_a_valkey_on_request(shop):
         assert "kept the Valkey shop-redis" in run(node, "apps", "remove", "shop")
         assert names(node) == ["shop-redis"]
         run(node, "projects", "rm", "shop-redis")
-        cure = "catalog install valkey --name shop-redis --reuse-data"
-        assert f"`freecloud {cure}`" in node.run("deploy", shop, "--redis").err
-        run(node, *cure.split())
-        run(node, "deploy", shop, "--redis")
+        assert "gets back its data" in run(node, "deploy", shop, "--redis")
         assert "PONG True" in run(node, "apps", "exec", "shop", "--", "python", "-c", ping)

@@ -179,7 +179,7 @@ def test_a_project_is_deployed_changed_removed_and_finds_its_data_again(node: Da
 
     assert node.run("projects", "rm", "shop", "--confirm").status == 4
     assert not projects(node, "rm", "shop", "--dry-run")["done"]
-    assert "the volumes stay" in succeeded(node.run("projects", "rm", "shop")).out
+    assert "gets back what stays" in succeeded(node.run("projects", "rm", "shop")).out
     assert (node.client.get("/v1/apps")["apps"], node.run("projects", "show", "shop").status) == ([], 3)
     assert deploy(node, shop) == {"db": "healthy", "migrate": "completed", "web": "healthy"}
     assert inside(node, "shop-db", "cat", "/data/log") == "migrated\n" * 3

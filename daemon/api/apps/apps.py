@@ -186,7 +186,7 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
 
 async def preview_removal(call: Call) -> AppRemoved:
     await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
-    return removal.describe_removal(call.services, call.path("name"))
+    return (await removal.describe_removals(call.services, [call.path("name")]))[0]
 
 
 async def remove_app(call: Call) -> AppRemoved:

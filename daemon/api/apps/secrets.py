@@ -12,6 +12,7 @@ from daemon.api.operations import Call, Operation
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_manifest
+from daemon.deploys.removed.reuse import predecessor_of
 from daemon.deploys.steps.secrets import (
     app_secrets_of,
     check_may_have_secrets,
@@ -118,7 +119,9 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
         variables = store.read(app)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
     warnings += secret_conflicts(app, variables, manifest)
-    return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
+    removed = await predecessor_of(call.services, app)  # a deploy must not ask for the secrets that it gets back
+    names = {*variables, *(removed.secrets if removed else ())}
+    return {"app": app, "stored": sorted(values), "names": sorted(names), "warnings": warnings}
 
 
 def check_names(names: Iterable[str]) -> None:

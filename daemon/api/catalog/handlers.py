@@ -55,7 +55,7 @@ async def show_password(call: Call) -> InstallationPassword:
 async def install(call: Call) -> Lines[CatalogLine]:
     body = await json_of(call, INSTALL)
     request = _request(body.get("name") or "", body)
-    return JobProgress(call, await call.services.deploys.install_program(caller_of(call), request))
+    return JobProgress(call, await call.services.deploys.install_program(caller_of(call, body), request))
 
 
 async def plan_update(call: Call) -> CatalogUpdate:

@@ -20,7 +20,14 @@ from daemon.web.validation import schema
 
 CHECK = schema((), entry="string", bundle="string")
 INSTALL = schema(
-    (), entry="string", bundle="string", name="string", answers="object", reuse_data="boolean", folders="object"
+    (),
+    entry="string",
+    bundle="string",
+    name="string",
+    answers="object",
+    reuse_data="boolean",
+    folders="object",
+    detach_data="boolean",
 )
 UPDATE = schema((), entry="string", bundle="string", answers="object", detach_data="boolean")
 

@@ -17,7 +17,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.projects.records import read_record
 from daemon.deploys.projects.switching import Action
-from daemon.deploys.removal import describe_removal, remove_app
+from daemon.deploys.removal import describe_removals, remove_app
 from daemon.deploys.views.apps import app_summary
 from daemon.deploys.views.published import published_ports
 from daemon.deploys.views.replica_remarks import has_completed
@@ -134,15 +134,18 @@ async def preview_removal(call: Call) -> ProjectRemoved:
     services, name = call.services, call.path("name")
     await services.ledger.read_barrier(deadline=change_deadline(services))
     apps = removal_order(members_of(services.ledger.state, name))
-    return {"name": name, "done": False, "apps": [describe_removal(services, app, along_with=apps) for app in apps]}
+    return {"name": name, "done": False, "apps": await describe_removals(services, apps)}
 
 
 async def remove_project(call: Call) -> ProjectRemoved:
     services, name, began = call.services, call.path("name"), trio.current_time()
 
     async def remove() -> ProjectRemoved:
-        apps = [each["name"] for each in (await preview_removal(call))["apps"]]
-        return {"name": name, "done": True, "apps": [await remove_app(services, app) for app in apps]}
+        previews = (await preview_removal(call))["apps"]
+        for preview in previews:  # they describe the project as a whole, unlike the result of each removal
+            await remove_app(services, preview["name"])
+            preview["done"] = True
+        return {"name": name, "done": True, "apps": previews}
 
     async def on_wait() -> None:
         if trio.current_time() - began > LOCK_WAIT_S:

@@ -89,8 +89,11 @@ async def take_snapshot(call: Call) -> Lines[VolumeProgress]:
 async def restore_volumes(call: Call) -> Lines[VolumeProgress]:
     wanted, view = await json_of(call, RESTORE), await _latest_view(call.services)
     begin = requests.plan_restore(view, call.path("app"), wanted.get("volume"), wanted["snapshot"])
+    unused = requests.check_restore_seen(view, begin)
     await _propose(call.services, begin)
-    return _progress(call.services, begin).follow(begin)
+    progress = _progress(call.services, begin)
+    progress.line["warnings"] += [f"{begin.app} does not use the volume {name}" for name in unused]
+    return progress.follow(begin)
 
 
 async def move_volumes(call: Call) -> Lines[VolumeProgress]:

@@ -123,6 +123,21 @@ def plan_restore(view: ClusterView, app: str, name: str | None, number: int) -> 
     return BeginOperation(app, record.epoch, operation)
 
 
+def check_restore_seen(view: ClusterView, restore: BeginOperation) -> list[str]:
+    """Refuse a restore that would change nothing for a deployed app. Return the volumes in it that no app uses."""
+    app, names = restore.app, restore.operation.names
+    used = set(specs_of(view, app)).union(*borrowers_of(view, app).values())
+    unused = [name for name in names if name not in used]
+    if app in view.apps and len(unused) == len(names):
+        raise RefusedError(
+            f"cannot restore {app}/{unused[0]}",
+            why=f"{app} does not use this volume, and would not see its files",
+            hint=f"add `{unused[0]}: PATH` to the app's `volumes`, which gives it the volume's present files",
+            code="volume.unused",
+        )
+    return unused if app in view.apps else []
+
+
 def plan_import(
     view: ClusterView,
     app: str,

@@ -6,43 +6,54 @@ from collections.abc import Collection
 
 import trio
 
-from consensus.ledger.features.volume_records import for_volumes
-from daemon.apps.volumes.requests import plan_removal
-from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.catalog.releases import InstallationReleases
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removal import remove_app
+from daemon.deploys.removed.holdings import Holding, Inventory, in_words
+from daemon.deploys.removed.inventory import take_inventory
+from daemon.deploys.removed.purge import delete_holding
+from daemon.deploys.removed.records import delete_removed, write_removed
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.secrets.app_secrets import remove_app_secrets
-from mesh.errors import ConflictError, FreecloudError, RefusedError, UnavailableError
+from mesh.errors import ConflictError, FreecloudError
 
 CLEANUP_S = 180.0
 
+CREATED = ("volume", "set_aside", "tables")
+"""The kinds of data that carry an app's name, so that the install has created those that it did not find."""
+
 
 class PriorState:
-    """The volumes, databases and secrets that apps which do not exist yet would inherit."""
+    """The data, secrets and settings that apps which do not exist yet would inherit."""
 
-    def __init__(self, services: AppComponents, apps: Collection[str]) -> None:
+    def __init__(self, services: AppComponents, apps: Collection[str], inventory: Inventory) -> None:
         self._services = services
         self._apps = list(apps)
-        state, store = services.ledger.state, app_secrets_of(services)
-        self._volumes = {(app, name) for app in apps for name in self._volume_names(app)}
+        self._holdings = {app: inventory.holdings(app) for app in apps}
+        self._records = {app: inventory.records.get(app) for app in apps if self._holdings[app]}
         self._databases = {app for app in apps if self._has_database(app)}
+        store = app_secrets_of(services)
         self._secrets = {app: {name: each.value for name, each in store.read(app).items()} for app in apps}
-        self._had_server = state.postgres.server is not None
+        self._had_server = services.ledger.state.postgres.server is not None
 
     def require_no_data(self) -> None:
         """Refuse to start a program on data that the user may have forgotten."""
-        found = [f"the volume {app}/{name}" for app, name in sorted(self._volumes)]
-        found += [f"the PostgreSQL database {name}" for name in sorted(self._databases)]
-        cures = [f"`freecloud volumes rm {app}/{name}`" for app, name in sorted(self._volumes)]
-        cures += [f"`freecloud db postgres drop {name}`" for name in sorted(self._databases)]
+        name, holders = self._apps[-1], [app for app in self._apps if self._holdings[app]]
+        found = [str(each) for app in holders for each in self._holdings[app] if each.kind != "app"]
+        found = found or [str(each) for app in holders for each in self._holdings[app]]
+        if all(record is not None and record.manifest.project == name for record in self._records.values()):
+            holders = [name] if holders else []  # one purge deletes them all
+        cures = [f"`freecloud apps purge {app}`" for app in holders]
+        for app in sorted(self._databases):
+            if (database := str(Holding("postgres", app))) not in found:  # no app was bound to it
+                found.append(database)
+                cures.append(f"`freecloud db postgres drop {app}`")
         if found:
             raise ConflictError(
-                f"the name {self._apps[-1]} already has data",
-                why=f"there {'are' if found[1:] else 'is'} {' and '.join(found)}",
-                hint=f"add --reuse-data, choose another name with --name, or run {' and '.join(cures)}",
+                f"the name {name} already has data",
+                why=f"there {'are' if found[1:] else 'is'} {in_words(found)}",
+                hint=f"add --reuse-data, choose another name with --name, or run {in_words(cures)}",
                 code="catalog.data-exists",
             )
 
@@ -68,14 +79,25 @@ class PriorState:
             else:
                 await services.app_databases.close(app, deadline=change_deadline(services))
                 await remove_app_secrets(services.ledger, app, deadline=change_deadline(services))
-            if self._secrets[app]:
-                await app_secrets_of(services).update(app, self._secrets[app], deadline=change_deadline(services))
+            await self._restore_keys(app)
         await services.ledger.read_barrier(deadline=change_deadline(services))
         await self._drop_databases([app for app in apps if app not in self._databases and self._has_database(app)])
+        inventory = await take_inventory(services)
         for app in apps:
-            for name in self._volume_names(app):
-                if (app, name) not in self._volumes:
-                    await self._remove_volume(app, name)
+            known = {(each.kind, each.name) for each in self._holdings[app]}
+            for holding in inventory.holdings(app):
+                if holding.kind in CREATED and (holding.kind, holding.name) not in known:
+                    await delete_holding(services, inventory, app, holding)
+
+    async def _restore_keys(self, app: str) -> None:
+        """Put back the secrets and answers that fit the data, in place of those of the failed install."""
+        services = self._services
+        if (record := self._records.get(app)) is not None:
+            await write_removed(services, record)
+        else:
+            await delete_removed(services, app)
+        if self._secrets[app]:
+            await app_secrets_of(services).update(app, self._secrets[app], deadline=change_deadline(services))
 
     async def _drop_databases(self, names: list[str]) -> None:
         if not names:
@@ -90,27 +112,6 @@ class PriorState:
         postgres = services.ledger.state.postgres
         if not self._had_server and postgres.server is not None and not postgres.databases and not postgres.unfinished:
             await destroy_server(services.postgres.node)
-
-    async def _remove_volume(self, app: str, name: str) -> None:
-        """Delete a volume once the replica that used it has ended."""
-        services = self._services
-        while app not in services.ledger.state.apps and name in self._volume_names(app):
-            if services.is_ending():
-                raise UnavailableError("its node is stopping")
-            seen = services.change_signal.count
-            try:
-                removal = for_volumes(plan_removal(current_view(services), app, name))
-                await services.ledger.propose(removal, deadline=change_deadline(services))
-                await services.ledger.read_barrier(deadline=change_deadline(services))
-            except RefusedError as error:
-                if error.stable_code != "volume.in-use":
-                    raise
-                with trio.move_on_after(1.0):
-                    await services.change_signal.wait_after(seen)
-
-    def _volume_names(self, app: str) -> list[str]:
-        record = self._services.ledger.state.volumes.apps.get(app)
-        return [] if record is None else [each.name for each in record.volumes]
 
     def _has_database(self, name: str) -> bool:
         postgres = self._services.ledger.state.postgres

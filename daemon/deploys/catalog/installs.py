@@ -16,6 +16,8 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.projects.reports import ProjectReport
+from daemon.deploys.removed.inventory import take_inventory
+from daemon.deploys.removed.reuse import predecessor_of
 from daemon.documents.catalog import CatalogLine
 from daemon.documents.projects import ProjectLine
 from daemon.web.answers import Emit
@@ -26,10 +28,13 @@ async def accept_install(services: AppComponents, caller: Caller, request: Catal
     """Check an install, and return the work that carries it out."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
     entry = await load_entry(services, request)
-    name, answers = request.name or entry.name, complete_answers(entry.questions, request.answers)
+    name = request.name or entry.name
+    answers = complete_answers(
+        entry.questions, request.answers, await _kept_answers(services, name, entry.record.entry)
+    )
     bundle = await source_of(services, request)
     releases = InstallationReleases(services, caller, entry, name, answers, bundle, request.folders)
-    _check_names(services, request, releases)
+    await _check_names(services, request, releases)
     await releases.check()
 
     async def run(emit: Emit[CatalogLine]) -> None:
@@ -43,7 +48,15 @@ async def accept_install(services: AppComponents, caller: Caller, request: Catal
     return Work("deploy.install", f"the install of {name}", run, keeps_releases=False)
 
 
-def _check_names(services: AppComponents, request: CatalogRequest, releases: InstallationReleases) -> PriorState:
+async def _kept_answers(services: AppComponents, name: str, entry: str) -> set[str]:
+    """Name the questions that a removed program of this entry has answered. Their answers come back with its data."""
+    removed = await predecessor_of(services, name)
+    if removed is None or removed.entry != entry:
+        return set()
+    return {*removed.answers, *removed.secrets}
+
+
+async def _check_names(services: AppComponents, request: CatalogRequest, releases: InstallationReleases) -> PriorState:
     state, name = services.ledger.state, releases.record.name
     refuse_remains(state, name)
     if releases.is_own(name):
@@ -53,7 +66,7 @@ def _check_names(services: AppComponents, request: CatalogRequest, releases: Ins
         raise name_taken(name, "a project")
     if taken := [app for app in releases.deployments if app in state.apps]:
         raise name_taken(taken[-1], "an app")
-    prior = PriorState(services, releases.deployments)
+    prior = PriorState(services, releases.deployments, await take_inventory(services))
     if not request.reuse_data:
         prior.require_no_data()
     return prior
@@ -62,7 +75,7 @@ def _check_names(services: AppComponents, request: CatalogRequest, releases: Ins
 async def _install(
     services: AppComponents, request: CatalogRequest, releases: InstallationReleases, report: ProjectReport
 ) -> CatalogLine:
-    record, prior = releases.record, _check_names(services, request, releases)
+    record, prior = releases.record, await _check_names(services, request, releases)
     await report.say(f"installing {record.title} {record.version}")
     try:
         if await releases.release_all(report):

@@ -17,6 +17,7 @@ from daemon.deploys.caller import Caller
 from daemon.deploys.catalog.views import installation_document
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.reports import ProjectReport
+from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.secrets import RESERVED, app_secrets_of
 from daemon.documents.apps import DeployLine
 from daemon.documents.catalog import CatalogLine
@@ -116,6 +117,7 @@ class InstallationReleases:
             await report.say(line["text"].removeprefix(f"{app}: "), app, line)
 
         draft = await draft_deployment(self._services, self._caller, deployment)
+        await reclaim_secrets(self._services, app)
         if app == self.record.name:
             await self._store_secrets(app)
         await deploy(self._services, self._caller, deployment, draft, emit)

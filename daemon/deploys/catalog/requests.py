@@ -25,7 +25,7 @@ class CatalogRequest:
     entry: str = ""  # one that this node has
     bundle: str | None = None  # or the user's own, on this node
     answers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    reuse_data: bool = False  # an install adopts the volumes and the database of a removed app
+    reuse_data: bool = False  # an install adopts the data, secrets and answers of a removed app
     folders: Mapping[str, str] = field(default_factory=dict)  # `folders` for the main app of an install
 
 

@@ -11,6 +11,7 @@ from daemon.apps.projects.process_manifests import is_related, process_files
 from daemon.apps.projects.processes import current_release, listed_apps, main_app_of, process_apps, releases_of
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
+from daemon.deploys.removed.reuse import as_successor, predecessor_of
 from daemon.deploys.steps.checks import check_draft
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import Step
@@ -109,12 +110,17 @@ async def checked_draft(
 ) -> Draft:
     """Draft the next release of one process, with the stored settings of its app."""
     state = services.ledger.state
+    removed = await predecessor_of(services, app)
+    base = None if removed is None else removed.release
+    if app in state.apps:
+        base = current_release(state, app)
     try:
-        base = current_release(state, app) if app in state.apps else None
         draft = draft_process(file, base, main.name, edits, kept=settings_after_rollback(state, app, is_deploy=True))
     except ManifestError as error:  # the user has no file with these lines
         what = f"the settings of the process {app} contradict those of {main.name}"
         raise UsageError(what, why=error.what, hint=error.hint, code=error.stable_code) from error
+    if removed is not None and base is removed.release:
+        draft = as_successor(draft, removed)
     await check_draft(services, FOR_PROCESSES.principal, draft)
     origin = Origin(main.origin.commit, main.origin.is_dirty)
     return replace(draft, manifest=replace(draft.manifest, origin=origin, commit=main.commit))

@@ -24,6 +24,7 @@ from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
 from daemon.deploys.projects.switching import start_service
 from daemon.deploys.removal import remove_app
+from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.serving import why_down
@@ -118,6 +119,8 @@ class _ProjectDeploy:
         self._cautions += [(service, each.warning) for service, each in prepared.items() if each.warning]
         if any(each.is_changed for each in prepared.values()):
             prepared = await self._with_front_pages(await self._save(checked, prepared))
+        for each in prepared.values():
+            await reclaim_secrets(self._services, each.planned.app)
         await self._import_folders(prepared)
         await self._prune([app for app in checked.orphans if any(each.giver == app for each in checked.handovers)])
         is_healthy = await self._release_all(checked, prepared)

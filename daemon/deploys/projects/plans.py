@@ -20,6 +20,7 @@ from daemon.apps.projects.schedule import in_order
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
+from daemon.deploys.removed.reuse import describe_reuse, draft_app
 from daemon.deploys.steps.checks import check_draft, volume_notices
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.container_limits import describe_limits
@@ -83,9 +84,7 @@ async def check_project(
     orphans = removal_order({app: each for app, each in members.items() if app not in kept})
     for orphan in orphans if request.prune else ():
         check_removable(state, orphan, orphans)
-    drafts = {
-        service: await services.scheduler.draft(AppYaml(each.text), deadline=None) for service, each in apps.items()
-    }
+    drafts = {service: await draft_app(services, AppYaml(each.text), deadline=None) for service, each in apps.items()}
     ports = {each.manifest.name: published(each.manifest).keys() for each in drafts.values()}
     moving = handovers(ports, state.ports.owners(), orphans, prune=request.prune)
     notes = [*filter(None, [translation.ignored_note]), *translation.notices, *_file_notes(request, translation)]
@@ -96,6 +95,8 @@ async def check_project(
             app_secrets_of(services).would_change(draft.manifest.name, apps[service].secrets, 0)
         except FreecloudError as error:
             raise about(apps[service], error) from error
+        if draft.removed is not None:
+            notes += draft.notices
         notes += [f"{service}: {notice}" for notice in volume_notices(services, draft)]
         notes += [f"{service}: {notice}" for notice in _own_port_notices(services, draft.manifest)]
     if orphans and not request.prune:
@@ -191,7 +192,7 @@ async def plan_deploy(services: AppComponents, principal: Principal, deployment:
     for each, (name, manifest) in zip(planned, manifests.items(), strict=True):
         each["limits"] = describe_limits(services, manifest)
         each["nodes"], each["obstacle"] = list(placements[name].nodes), placements[name].obstacle
-    return {
+    plan: ProjectPlan = {
         "project": checked.translation.project,
         "files": list(request.project.files),
         "services": planned,
@@ -203,6 +204,9 @@ async def plan_deploy(services: AppComponents, principal: Principal, deployment:
         "detached": checked.detached,
         "without": list(request.project.without),
     }
+    if kept := await describe_reuse(services, [each.name for each in manifests.values()]):
+        plan["kept"] = kept
+    return plan
 
 
 def _service(checked: CheckedProject, service: str, exists: bool) -> PlannedService:

@@ -84,6 +84,10 @@ class Inventory:
     def project_of(self, name: str) -> str:
         return self._manifests[name].project if name in self._manifests else ""
 
+    def removed_members(self, project: str) -> list[str]:
+        """List the apps of a project that have a record."""
+        return [name for name in sorted(self.records) if project and self.project_of(name) == project]
+
     def holdings(self, name: str) -> list[Holding]:
         """List an app's data. That of other apps counts only if this one has secrets or settings to keep."""
         own, record = self._with_servers(name), self.records.get(name)
@@ -150,9 +154,9 @@ class Inventory:
     def _buckets(self, name: str) -> Iterator[Holding]:
         for bucket in self._buckets_of(name):
             if bucket in self._filled_buckets:
-                yield Holding("bucket", bucket, self.bucket_users(bucket) - {name})
+                yield Holding("bucket", bucket, self._bucket_users(bucket) - {name})
 
-    def bucket_users(self, bucket: str) -> frozenset[str]:
+    def _bucket_users(self, bucket: str) -> frozenset[str]:
         apps = [app for app in self._manifests if bucket in self._buckets_of(app)]
         return frozenset([*apps, *self._filled_buckets.get(bucket, ())])
 

@@ -30,8 +30,8 @@ async def take_inventory(services: AppComponents, previewed: Collection[RemovedA
         try:
             if name not in state.apps and (record := read_removed(services, name)) is not None:
                 records[name] = record
-        except DamagedError as error:  # its data is then listed like that of an app without a record
-            logger.warning("the secrets and settings of the removed app %s are lost: %s", name, error)
+        except DamagedError as error:  # its data is listed as if it had no record, and `status` warns
+            logger.debug("the secrets and settings of the removed app %s are lost: %s", name, error)
     buckets = {bucket for record in records.values() for bucket in record.buckets}
     for record in records.values():  # it may share the bucket of an app of its project
         if record.manifest.project:

@@ -15,7 +15,7 @@ from dataclasses import field, replace
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Release, ReleaseState
+from consensus.ledger.records import Release
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
@@ -35,7 +35,6 @@ class RemovedApp:
     """An app as it was at its removal."""
 
     release: Release = field(repr=False)  # the last current one; its source is not kept
-    has_run: bool
     removed_ms: int
     buckets: tuple[str, ...]  # those for which it had an access key
     nodes: tuple[NodeId, ...]  # those that ran it, and may still find data in a replica's folder
@@ -48,6 +47,12 @@ class RemovedApp:
     @property
     def manifest(self) -> Manifest:
         return decode_manifest(self.release.manifest)
+
+    @property
+    def entry(self) -> str:
+        """The catalog entry that it was installed from, or ""."""
+        installed = self.manifest.installation
+        return "" if installed is None else installed.entry
 
     @property
     def settings(self) -> list[str]:
@@ -80,7 +85,6 @@ def record_of_running(core: NodeCore, name: str) -> RemovedApp:
         secrets = {}
     return RemovedApp(
         release=replace(release, holders=()),
-        has_run=app.state is not ReleaseState.FAILED or bool(app.previous_stable),
         removed_ms=wall_ms(),
         buckets=keyed_buckets(state, name),
         nodes=tuple(sorted({each.node for each in state.assignments.values() if each.app == name})),
@@ -110,6 +114,18 @@ def read_removed(core: NodeCore, name: str) -> RemovedApp | None:
         return None
     sealed = SealedSecrets(core.ledger, core.keys)
     return decode(name, b"".join(sealed.plain(part) for part in _stored_parts(core.ledger.state, name)))
+
+
+def damage_warnings(core: NodeCore) -> list[str]:
+    """Name the removed apps whose records cannot be read."""
+    warnings = []
+    for name in recorded_names(core.ledger.state):
+        try:
+            read_removed(core, name)
+        except (DamagedError, MissingError) as error:
+            cure = "a backup from before may have them"
+            warnings.append(f"cannot read the secrets and settings of the removed app {name} ({error.what}); {cure}")
+    return warnings
 
 
 async def write_removed(core: NodeCore, record: RemovedApp) -> None:
@@ -155,7 +171,6 @@ def encode(record: RemovedApp) -> bytes:
         "manifest": base64.b64encode(release.manifest).decode(),
         "manifest_text": release.manifest_text,
         "created_ms": release.created_ms,
-        "has_run": record.has_run,
         "removed_ms": record.removed_ms,
         "buckets": record.buckets,
         "nodes": record.nodes,
@@ -180,7 +195,6 @@ def decode(name: str, encoded: bytes) -> RemovedApp:
         )
         return RemovedApp(
             release=release,
-            has_run=fields["has_run"],
             removed_ms=fields["removed_ms"],
             buckets=tuple(fields["buckets"]),
             nodes=tuple(fields["nodes"]),

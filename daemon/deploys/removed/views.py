@@ -9,6 +9,17 @@ from daemon.deploys.removed.holdings import Holding, Inventory
 from daemon.documents.removed_apps import KeptApp, KeptData
 
 
+def listed_documents(inventory: Inventory, name: str | None, *, has_answers: bool) -> list[KeptApp]:
+    """Describe the removed apps that hold data: all, or the one with this name and those of this project."""
+    documents = []
+    for app in inventory.removed_apps():
+        project = inventory.project_of(app)
+        if name is None or name in (app, project or app):
+            group = {app, *inventory.removed_members(project)}
+            documents.append(kept_document(inventory, app, group, has_answers=has_answers))
+    return documents
+
+
 def kept_document(inventory: Inventory, name: str, group: Collection[str], *, has_answers: bool = False) -> KeptApp:
     """Describe what stays of an app. The apps in `group` are purged together."""
     document: KeptApp = {
@@ -28,10 +39,9 @@ def kept_document(inventory: Inventory, name: str, group: Collection[str], *, ha
     document["removed_at"] = when(record.removed_ms)
     document["secrets"] = sorted(record.secrets)
     document["settings"] = record.settings
-    if manifest.installation is not None:
-        document["entry"] = manifest.installation.entry
-        if has_answers:
-            document["answers"] = record.answers
+    document["entry"] = record.entry or None
+    if record.entry and has_answers:
+        document["answers"] = record.answers
     return document
 
 

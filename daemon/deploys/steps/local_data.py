@@ -12,6 +12,7 @@ from daemon.apps.detection.project import TEXT_BYTES_MAX, Project, TextsNeeded
 from daemon.apps.detection.sources import may_be_read
 from daemon.apps.images.building_syntax import INVALID
 from daemon.deploys.components import AppComponents
+from daemon.deploys.removed.reuse import predecessor_of
 from daemon.deploys.steps.secrets import app_secrets_of
 from mesh.errors import UsageError
 from scheduler.manifest.drafts import Draft
@@ -74,6 +75,8 @@ async def volumes_of_source(
     if not may_get_volumes(manifest):
         return DataVolumes(manifest, [], [])
     stored = app_secrets_of(services).read(manifest.name)
+    if (removed := await predecessor_of(services, manifest.name)) is not None:
+        stored = {**removed.secrets, **stored}
     secrets = {name: each.value for name, each in stored.items()} | dict(new_secrets)
     replicas = replicas_after(services.ledger.state.apps.get(manifest.name), manifest)
     try:
@@ -82,7 +85,8 @@ async def volumes_of_source(
         if error.stable_code not in ("detect.invalid", INVALID):
             raise
         return DataVolumes(manifest, [], [f"cannot search the source for data in local files: {error.what}"])
-    if draft.base is None or found.manifest == manifest:
+    before = draft.base or draft.removed
+    if before is None or found.manifest == manifest:
         return found
     # A new volume starts with the files of one that the running release has at its place.
-    return found._replace(manifest=inherit_volumes(found.manifest, decode_manifest(draft.base.manifest)))
+    return found._replace(manifest=inherit_volumes(found.manifest, decode_manifest(before.manifest)))

@@ -13,6 +13,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
+from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.checks import own_servers, volume_notices
 from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.front_page import page_to_keep
@@ -85,6 +86,7 @@ async def release_one_app(
     """Do the work of `create_release` for the draft's own app."""
     name = draft.manifest.name
     notices, images = volume_notices(services, draft), None
+    await reclaim_secrets(services, name)
     for attempt in range(ATTEMPTS):
         draft = await make_draft() if attempt else draft
         check_data_kept(services, caller, draft)

@@ -10,6 +10,7 @@ from daemon.deploys.caller import Caller
 from daemon.deploys.catalog.installs import accept_install
 from daemon.deploys.catalog.requests import CatalogRequest
 from daemon.deploys.components import AppComponents
+from daemon.deploys.removed.reuse import predecessor_of
 from daemon.deploys.steps.rollouts import deploy_line
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import DeployLine
@@ -97,6 +98,14 @@ def variables_for(
     }
 
 
+async def _had_server(services: AppComponents, app: str, name: str) -> bool:
+    """Check whether the app, or the removed one whose data it gets, has used this server before."""
+    if app in services.ledger.state.apps:
+        return name in dict(services.scheduler.manifest_of(app).servers).values()
+    removed = await predecessor_of(services, app)
+    return removed is not None and name in dict(removed.manifest.servers).values()
+
+
 async def _install(
     services: AppComponents, caller: Caller, app: str, server: Server, name: str, emit: Emit[DeployLine]
 ) -> None:
@@ -111,8 +120,9 @@ async def _install(
         output = line["deploy"]["output"] if line["deploy"] else ()
         await emit(deploy_line(name, None, line["text"].removeprefix(f"{name}: "), output=output))
 
+    request = CatalogRequest(name, server.entry, reuse_data=await _had_server(services, app, name))
     try:
-        await (await accept_install(services, caller, CatalogRequest(name, server.entry))).run(relay)
+        await (await accept_install(services, caller, request)).run(relay)
     except ConflictError as error:
         if error.stable_code != "catalog.data-exists":
             raise

@@ -109,8 +109,20 @@ export class Apps {
     return logsOf(this.#mesh, name, options);
   }
 
+  /** Remove an app. Its data stays, with its secrets and stored settings, until `purge`. */
   async remove(name: string): Promise<api.AppRemoved> {
     return this.#mesh.json("DELETE", route`/v1/apps/${name}`);
+  }
+
+  /** List the removed apps that still hold data. */
+  async removed(): Promise<api.KeptApp[]> {
+    return (await this.#mesh.json<api.RemovedApps>("GET", "/v1/removed-apps")).apps;
+  }
+
+  /** Permanently delete the data, secrets and settings of a removed app or project. */
+  async purge(name: string, { dryRun }: { dryRun?: boolean } = {}): Promise<api.AppsPurged> {
+    const query = { dry_run: dryRun || undefined };
+    return this.#mesh.json("DELETE", route`/v1/removed-apps/${name}`, { query, timeoutMs: WORK_TIMEOUT_MS });
   }
 }
 

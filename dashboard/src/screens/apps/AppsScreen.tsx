@@ -15,6 +15,7 @@ import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
 import { DeploysCard } from "@/screens/apps/DeploysCard";
 import { AppLink, AppStateBadge, ProjectLink, projectOf, useAppUrls } from "@/screens/apps/parts";
+import { RemovedAppsCard } from "@/screens/apps/RemovedApps";
 import { SitesCard } from "@/screens/apps/SitesCard";
 import { navigate } from "@/shell/route";
 import type { AppSummary } from "@sdk/schema";
@@ -34,6 +35,7 @@ export function AppsScreen() {
       <Card>
         <Loadable state={apps}>{(data) => (data.apps.length ? <AppsTable apps={data.apps} /> : <NoApps />)}</Loadable>
       </Card>
+      <RemovedAppsCard />
       <SitesCard sites={apps.data?.sites ?? []} />
       {!!(apps.data?.apps.length || apps.data?.sites.length) && <Command text={command("apps", "list")} />}
     </Page>

@@ -13,7 +13,9 @@ import { ExternalLink, Sentence } from "@/components/text";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input } from "@/components/ui/input";
 import { useLive } from "@/live/topics";
+import { keptInWords } from "@/screens/apps/kept";
 import { ProjectLink, projectOf, projectRoute } from "@/screens/apps/parts";
+import { useRemovedApps } from "@/screens/apps/RemovedApps";
 import {
   answersOf,
   fieldErrorOf,
@@ -22,6 +24,7 @@ import {
   NAME,
   REUSE_DATA,
   type Typed,
+  withKeptAnswers,
 } from "@/screens/catalog/answers";
 import { useCatalog } from "@/screens/catalog/data";
 import { Questions, useFocusOnRefusal } from "@/screens/catalog/Questions";
@@ -34,10 +37,11 @@ interface Form {
   /** Undefined until the user has typed a name or sent the form. */
   name?: string;
   typed: Typed;
-  reuseData: boolean;
+  /** Undefined until the user has chosen. A removed program of the same entry is then reused. */
+  reuseData?: boolean;
 }
 
-const BLANK: Form = { typed: new Map(), reuseData: false };
+const BLANK: Form = { typed: new Map() };
 
 /** Each entry's form. It stays until the install succeeds, so that a failed one can be corrected. */
 export const useForms = create<ReadonlyMap<string, Form>>(() => new Map());
@@ -104,17 +108,21 @@ function About({ entry, installed }: { entry: CatalogEntry; installed: Installat
 
 function InstallForm({ entry }: { entry: CatalogEntry }) {
   const form = useForms((all) => all.get(entry.name) ?? BLANK);
-  const { typed, reuseData } = form;
+  const { typed } = form;
   const taken = useLive("apps").data?.apps.flatMap((app) => [app.name, projectOf(app) ?? ""]) ?? [];
   const shownName = form.name ?? freeName(entry.name, taken);
   const name = shownName.trim();
+  const kept = useRemovedApps().data?.apps.filter((app) => app.name === name || app.project === name) ?? [];
+  const same = kept.find((app) => app.name === name && app.entry === entry.name);
+  const reuseData = form.reuseData ?? !!same;
+  const questions = withKeptAnswers(entry.questions, reuseData ? same : undefined);
   const disabled = !useScope("deploy");
   const keep = (more: Partial<Form>) =>
     useForms.setState((all) => new Map(all).set(entry.name, { ...form, ...more }), true);
 
   const install = useAction(async () => {
     keep({ name });
-    const answers = answersOf(entry.questions, typed) as Record<string, never>;
+    const answers = answersOf(questions, typed) as Record<string, never>;
     const body = { entry: entry.name, name, answers, reuse_data: reuseData };
     await startChange(name, { kind: "install", form: `/catalog/${entry.name}` }, (options) =>
       api.POST("/v1/installations", { body, ...options }),
@@ -147,7 +155,7 @@ function InstallForm({ entry }: { entry: CatalogEntry }) {
             />
           </Field>
           <Questions
-            questions={entry.questions}
+            questions={questions}
             typed={typed}
             error={error}
             disabled={disabled}
@@ -158,8 +166,10 @@ function InstallForm({ entry }: { entry: CatalogEntry }) {
             hint={
               errorOf(REUSE_DATA) ? (
                 <span className="text-danger">{errorOf(REUSE_DATA)}. Reuse the data, or choose another name.</span>
+              ) : kept.length > 0 ? (
+                `${name} still has ${keptInWords(kept)}.`
               ) : (
-                "Removing an app keeps its volumes and its database."
+                "Removing an app keeps its data, with its password and its answers."
               )
             }
             aria-invalid={error?.field === REUSE_DATA}
@@ -170,7 +180,7 @@ function InstallForm({ entry }: { entry: CatalogEntry }) {
           />
         </div>
         {!error && <ProblemAlert error={install.error} />}
-        <Command text={installCommand(entry, { name, typed, reuseData })} />
+        <Command text={installCommand({ ...entry, questions }, { name, typed, reuseData })} />
         <ActionButton type="submit" scope="deploy" busy={install.busy} className="self-end">
           <Download aria-hidden /> Install
         </ActionButton>

@@ -2,7 +2,7 @@
 
 import type { ApiError } from "@/api/errors";
 import { command } from "@/lib/command";
-import type { CatalogQuestion } from "@sdk/schema";
+import type { CatalogQuestion, KeptApp } from "@sdk/schema";
 
 /** The text that the user has typed, by question. A question without any shows its default. */
 export type Typed = ReadonlyMap<string, string>;
@@ -19,6 +19,14 @@ export function valueOf(question: CatalogQuestion, typed: Typed): string {
 export function answersOf(questions: CatalogQuestion[], typed: Typed): Record<string, string> {
   const changed = questions.filter((question) => valueOf(question, typed) !== question.default);
   return Object.fromEntries(changed.map((question) => [question.name, valueOf(question, typed)]));
+}
+
+/** Make the answers of a removed program the defaults. A secret that it has is not asked for again. */
+export function withKeptAnswers(questions: CatalogQuestion[], kept: KeptApp | undefined): CatalogQuestion[] {
+  if (!kept) return questions;
+  return questions
+    .filter(({ name }) => !kept.secrets.includes(name))
+    .map((question) => ({ ...question, default: kept.answers[question.name] ?? question.default }));
 }
 
 /** Return the `--set` flags for the answers. Secrets are left out, and the command asks for them. */

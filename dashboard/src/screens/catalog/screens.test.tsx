@@ -98,6 +98,26 @@ it("shows a refusal beside its field, and focuses that", async () => {
   expect([useChanges.getState().size, location.hash]).toEqual([0, ""]);
 });
 
+it("offers a removed program's data with the answers that belong to it", async () => {
+  const data = [{ text: "the volume wiki/data" }];
+  const kept = { name: "wiki", entry: "wiki", data, secrets: [], settings: ["env.USER"], answers: { USER: "ada" } };
+  responses["GET /v1/removed-apps"] = { apps: [kept] };
+  responses["POST /v1/installations"] = refusal("no-quorum", "the mesh has no quorum");
+  showForm();
+  const reuse = await screen.findByRole<HTMLInputElement>("checkbox", { name: /still has the volume wiki\/data/ });
+  const user = screen.getByLabelText<HTMLInputElement>("Value of USER");
+  expect([reuse.checked, user.value]).toEqual([true, "ada"]);
+  await click("Install");
+  expect(sent("POST /v1/installations").at(-1)?.body).toEqual({
+    entry: "wiki",
+    name: "wiki",
+    answers: {},
+    reuse_data: true,
+  });
+  await userEvent.click(reuse);
+  expect(user.value).not.toBe("ada");
+});
+
 it("keeps the answers after a failed install, and forgets them after a successful one", async () => {
   showForm();
   await userEvent.type(await screen.findByLabelText("Value of USER"), "2");

@@ -1,6 +1,7 @@
 /** The deploy wizard as a state machine without I/O. `store.ts` performs the work and reports it as events. */
 
 import type { ApiError } from "@/api/errors";
+import { reuseQuestion } from "@/screens/apps/kept";
 import type { App, Detection, Plan, ProjectPlan } from "@sdk/schema";
 import type { DetectRequest } from "@sdk/source/detect";
 import { type Edits, withEdits } from "@sdk/source/manifest";
@@ -146,8 +147,10 @@ export function canCancel(state: Wizard): boolean {
 
 export function canStart(state: Wizard): boolean {
   if (state.compose) {
-    const isSettled = !!state.compose.planned?.plan.folders.every((folder) => folder.choice);
-    return state.step === "review" && !state.busy && isSettled;
+    const plan = state.compose.planned?.plan;
+    const isSettled = !!plan?.folders.every((folder) => folder.choice);
+    const reuse = plan && reuseQuestion(plan.project, plan.kept);
+    return state.step === "review" && !state.busy && isSettled && (!reuse || state.accepted.includes(reuse.label));
   }
   return state.step === "review" && !!state.review?.risks.every((risk) => state.accepted.includes(risk.label));
 }

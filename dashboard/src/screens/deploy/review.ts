@@ -1,6 +1,7 @@
 /** The checks before a deploy. They are those of `freecloud deploy`, and they change nothing. */
 
 import { localError } from "@/api/errors";
+import { reuseQuestion } from "@/screens/apps/kept";
 import type { App, Plan } from "@sdk/schema";
 import { buildOf, isContainer, selectForContainers } from "@sdk/source/containers";
 import { chooses, DATABASE_URL } from "@sdk/source/detect";
@@ -110,6 +111,8 @@ export async function makeReview(
   const kept = preview.names.filter((each) => !preview.stored.includes(each));
   const secrets = { shared: missing, own: preview.stored, kept };
   const risks = risksOf({ ...inputs, draft }, name, existing, main);
+  const reuse = reuseQuestion(name, plan.kept);
+  if (reuse) risks.push(reuse);
   return { draft, review: { name, manifest, unedited, selection, plan, existing, secrets, warnings, risks } };
 }
 

@@ -14,8 +14,8 @@ export function RemoveDialog({ project, apps, onClose }: { project: string; apps
     <ActionDialog
       title={`Remove ${project}?`}
       description={
-        `This removes ${apps.join(", ")}, with all releases, domains and own secrets, and cannot be undone. ` +
-        "Volumes, their snapshots and databases are kept."
+        `This removes ${apps.join(", ")}, with all releases and domains. ` +
+        "Volumes and databases are kept, with the secrets and settings, until you purge them under Apps."
       }
       command={command("projects", "rm", project)}
       submitLabel="Remove project"

@@ -97,9 +97,8 @@ function RemoveDialog({ app, onClose }: { app: App; onClose: () => void }) {
     <ActionDialog
       title={`Remove ${name}?`}
       description={
-        "Its replicas stop, and its releases, domains and own secrets are deleted. This cannot be undone." +
-        (app.database === name ? " The tables of its database are kept." : "") +
-        (app.volumes?.length ? " Its volumes and their snapshots are kept." : "") +
+        "Its replicas stop, and its releases and domains are deleted. If it has data, that stays with its secrets " +
+        "and settings until you purge it under Apps." +
         (app.used_by.length ? ` It is used by ${app.used_by.join(", ")}.` : "")
       }
       command={command("apps", "remove", name)}

@@ -13,6 +13,7 @@ import { Badge, type Tone } from "@/components/ui/badge";
 import { Button } from "@/components/ui/button";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
+import { reuseQuestion } from "@/screens/apps/kept";
 import { AppLink, ProjectLink, useAppUrls } from "@/screens/apps/parts";
 import type { PlannedService, ProjectFolder, ServiceResult } from "@sdk/schema";
 
@@ -48,6 +49,7 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
     onChange: (event: { target: { value: string } }) => change({ [key]: event.target.value }),
   });
   const plan = planned?.plan;
+  const reuse = plan && reuseQuestion(plan.project, plan.kept);
   return (
     <form onSubmit={submit} className="flex flex-col gap-4">
       <Card>
@@ -90,6 +92,16 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
                   hint="Otherwise each service keeps its image, even if the tag has moved."
                   checked={!!options.pull}
                   onChange={(event) => answer({ pull: event.target.checked })}
+                />
+              )}
+              {reuse && (
+                <Checkbox
+                  label={reuse.label}
+                  hint={reuse.reason}
+                  checked={state.accepted.includes(reuse.label)}
+                  onChange={(event) =>
+                    dispatch({ type: "accepted", label: reuse.label, isAccepted: event.target.checked })
+                  }
                 />
               )}
               {plan.orphans.length > 0 && (

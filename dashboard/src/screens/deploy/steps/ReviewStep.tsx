@@ -26,6 +26,7 @@ const SIGNS: Record<string, { label: string; className: string }> = {
 export function ReviewStep({ project, draft, review }: { project: Project; draft: Draft; review: Review }) {
   const state = useWizard();
   const { name, existing, secrets } = review;
+  const fresh = review.plan.kept ? "Removed app" : "New app";
   const mustSave = needsSaving(project, draft);
   const unignored = envFilesOnlyTheCliUploads(review, state.secrets);
   return (
@@ -38,7 +39,7 @@ export function ReviewStep({ project, draft, review }: { project: Project; draft
       <Warnings texts={review.warnings} />
       <Card>
         <CardHeader title={`Plan for ${name}`} description="Nothing has changed yet.">
-          <Badge tone={existing ? "warning" : "success"}>{existing ? "Existing app" : "New app"}</Badge>
+          <Badge tone={existing ? "warning" : "success"}>{existing ? "Existing app" : fresh}</Badge>
         </CardHeader>
         <CardContent className="flex flex-col gap-3">
           <PlanSteps plan={review.plan} />

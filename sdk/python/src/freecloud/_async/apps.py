@@ -27,6 +27,7 @@ from freecloud.documents.apps import (
     Scaled,
     Setting,
 )
+from freecloud.documents.removed_apps import AppsPurged, KeptApp
 from freecloud.errors import FailedError, UsageError
 
 _GIT_URL = re.compile(r"[A-Za-z][\w+.-]+://|[^/\s]+@[^/\s]+:")
@@ -163,7 +164,18 @@ class AsyncApps:
         return AsyncLogs(self._session, await self._session.open(request, opened), lines)
 
     async def remove(self, name: str) -> AppRemoved:
+        """Remove an app. Its data stays, with its secrets and stored settings, until `purge`."""
         return cast("AppRemoved", await self._session.call(Request("DELETE", route("/v1/apps/{}", name))))
+
+    async def removed(self) -> builtins.list[KeptApp]:
+        """List the removed apps that still hold data."""
+        return cast("list[KeptApp]", (await self._session.get("/v1/removed-apps"))["apps"])
+
+    async def purge(self, name: str, *, dry_run: bool = False) -> AppsPurged:
+        """Permanently delete the data, secrets and settings of a removed app or project."""
+        query = {"dry_run": dry_run or None}
+        request = Request("DELETE", route("/v1/removed-apps/{}", name), query, timeout=OPERATION_S)
+        return cast("AppsPurged", await self._session.call(request))
 
 
 def _is_git_url(source: object) -> bool:

@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
+from freecloud.documents.removed_apps import AppsPurged, KeptApp
+
 from freecloud._addresses import route
 from freecloud._request import OPERATION_S, Request
 from freecloud._sync.deploys import Deploy, Progress, consent, roll_out
@@ -164,7 +166,18 @@ class Apps:
         return Logs(self._session, self._session.open(request, opened), lines)
 
     def remove(self, name: str) -> AppRemoved:
+        """Remove an app. Its data stays, with its secrets and stored settings, until `purge`."""
         return cast("AppRemoved", self._session.call(Request("DELETE", route("/v1/apps/{}", name))))
+
+    def removed(self) -> builtins.list[KeptApp]:
+        """List the removed apps that still hold data."""
+        return cast("list[KeptApp]", (self._session.get("/v1/removed-apps"))["apps"])
+
+    def purge(self, name: str, *, dry_run: bool = False) -> AppsPurged:
+        """Permanently delete the data, secrets and settings of a removed app or project."""
+        query = {"dry_run": dry_run or None}
+        request = Request("DELETE", route("/v1/removed-apps/{}", name), query, timeout=OPERATION_S)
+        return cast("AppsPurged", self._session.call(request))
 
 
 def _is_git_url(source: object) -> bool:

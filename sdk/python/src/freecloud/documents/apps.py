@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from freecloud.documents.removed_apps import KeptApp
+
 from freecloud.documents.git import CommitDetails, FollowedBranch
 from freecloud.documents.ingress import Exposure
 from freecloud.documents.volumes import Volume
@@ -358,7 +360,7 @@ class RemovalEffects(TypedDict):
 
     replicas: list[str]  # Ids of the replicas that are stopped
     releases: list[int]  # Releases that are deleted
-    secrets: list[str]  # Names of the app's own secrets, which are deleted
+    secrets: list[str]  # Names of the app's own secrets, which are deleted unless `kept` has them
     domains: list[str]  # Custom domains that are freed; their certificates are deleted
     cron_jobs: list[str]  # Names of the cron jobs that end
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
@@ -379,6 +381,8 @@ class AppRemoved(TypedDict):
     done: bool  # False in a preview
     effects: RemovalEffects  # What the removal stops, deletes and keeps
     sites: NotRequired[list[Site]]  # Its sites at providers, which stay online; absent if it has none
+    kept: NotRequired[list[KeptApp]]  # What stays of the app and its processes; absent if they hold no data
+    warnings: NotRequired[list[str]]  # Why `kept` could not be determined; absent if it could
 
 
 class LogLine(TypedDict):

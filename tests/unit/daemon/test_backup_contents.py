@@ -91,6 +91,7 @@ WRITERS = {
     "daemon/backup/rules/secrets.py": "NAME",
     "daemon/backup/rules/vault.py": "backup:login:",
     "daemon/backup/target.py": "backup:restore",
+    "daemon/deploys/removed/records.py": "removed:web",
     "daemon/files/cdn/directory.py": "public:",
     "daemon/apps/domains/issuer.py": "tls:",
     "daemon/apps/projects/lock.py": "project:",

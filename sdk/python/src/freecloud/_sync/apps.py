@@ -11,8 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import cast
 
-from freecloud.documents.removed_apps import AppsPurged, KeptApp
-
 from freecloud._addresses import route
 from freecloud._request import OPERATION_S, Request
 from freecloud._sync.deploys import Deploy, Progress, consent, roll_out
@@ -30,6 +28,7 @@ from freecloud.documents.apps import (
     Scaled,
     Setting,
 )
+from freecloud.documents.removed_apps import AppsPurged, KeptApp
 from freecloud.errors import FailedError, UsageError
 
 _GIT_URL = re.compile(r"[A-Za-z][\w+.-]+://|[^/\s]+@[^/\s]+:")

@@ -5,10 +5,9 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
-from freecloud.documents.removed_apps import KeptApp
-
 from freecloud.documents.git import CommitDetails, FollowedBranch
 from freecloud.documents.ingress import Exposure
+from freecloud.documents.removed_apps import KeptApp
 from freecloud.documents.volumes import Volume
 
 AppState = Literal["rolling", "stable", "failed"]

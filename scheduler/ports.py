@@ -1,7 +1,7 @@
 """Chooses a free loopback port for an app, and makes the sockets that connect to an app's port.
 
 The port is below the kernel's ephemeral range (32768 and up by default), so no outgoing connection can take it before
-the app binds it. Each start gets a new port, so half-closed connections of the previous process cannot block the bind.
+the app binds it.
 """
 
 from __future__ import annotations
@@ -53,6 +53,19 @@ async def socket_for(port: LocalPort) -> tuple[socket.socket, tuple[str, int]]:
         sock.close()
         raise
     return sock, (CONTAINER_ADDRESS, port.number)
+
+
+def can_listen(port: int) -> bool:
+    """Return whether a server could take a port again, despite the closed connections of its predecessor."""
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("0.0.0.0", port))  # noqa: S104 - it never listens; this finds a server at any address
+        except OSError as error:
+            if error.errno in (errno.EADDRINUSE, errno.EACCES):
+                return False
+            raise
+    return True
 
 
 def free_port(rng: random.Random, given: Container[int] = ()) -> int:

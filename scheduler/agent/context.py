@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from scheduler.agent.container_launch import PreparedContainer
     from scheduler.agent.kept.folders import KeptFolders
     from scheduler.agent.kept.model import KeptFolder
+    from scheduler.agent.kept_ports import KeptPorts
     from scheduler.containers.host import ContainerHost
     from scheduler.images.config import LocalImage
     from scheduler.manifest.container_spec import Image
@@ -118,6 +119,7 @@ class ReplicaContext:
     entitled: Callable[[], float]  # boottime at which the leader was last heard
     confirm: Callable[[ReplicaPlan], Awaitable[float]]  # by asking now; raises unless it belongs here
     ports_given: Callable[[], Container[int]]  # to the replicas of this node
+    kept_ports: KeptPorts
     wait_idle: Callable[[str], Awaitable[None]]  # until no request is in flight to this replica
     node: Mapping[str, str]  # FREECLOUD_NODE, FREECLOUD_ZONE
     database: int  # port of the SQL database here

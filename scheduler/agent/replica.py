@@ -37,6 +37,7 @@ from scheduler.agent.context import (
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.front_end import FrontEnd
 from scheduler.agent.health import Probe
+from scheduler.agent.kept_ports import explain_taken, following
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.restart_delay import RestartDelay
 from scheduler.agent.run_limits import RunLimits
@@ -378,7 +379,7 @@ class Replica:
         await trio.to_thread.run_sync(replica_files.write_record, self._folder, self._record)
 
     async def _start(self) -> Run:
-        """One run: source and build if they are missing, a fresh port, a record on disk, and then the process."""
+        """One run: source and build if they are missing, a port, a record on disk, and then the process."""
         plan, around, folder = self.plan, self._around, self._folder
         prepared = await prepare(plan, around, folder, on_stage=lambda stage: self._tell(ReplicaHealth.STARTING, stage))
         if plan.has_build and not self._is_built:
@@ -440,7 +441,9 @@ class Replica:
         self._tell(ReplicaHealth.STARTING, "starting")
         entitled = await around.confirm(plan) if plan.exclusive else boottime()
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
-        port = 0 if plan.worker else ports.free_port(around.rng, around.ports_given())
+        port = 0 if plan.worker else around.kept_ports.choose(plan, self.ports_given[0])
+        if missed := around.kept_ports.missed(plan, port):
+            await self._note(explain_taken(missed).text)
         # From here on there may be a process: a retirement waits these few milliseconds, so that it finds it.
         with trio.CancelScope(shield=True):
             await self._write_record(run_id, port)
@@ -454,7 +457,7 @@ class Replica:
                 secret_values=values,
                 entitled=entitled,
             )
-            launch = replace(launch, has_own_ports=plan.listening.is_followed)
+            launch = replace(launch, has_own_ports=following(plan.listening, missed).is_followed)
             run = await around.runtime.start(with_volumes(launch), deadline=trio.current_time() + START_S_MAX)
             self._run, self._port = run, port
         self._tell(ReplicaHealth.STARTING, "started")
@@ -465,6 +468,7 @@ class Replica:
         why: list[str | RunExit] = []
         self._limits.begin_run()
         self._own_port, self._remark = 0, ReplicaRemark.NONE
+        self._around.kept_ports.note(self.plan, self._port)
         could_follow = self._around.sandbox.allows_own_ports and not self.plan.listening.is_followed
         owner = self._around.sandbox.owner_of(replica_files.user_of(self.plan))
         monitor = RunMonitor(
@@ -480,7 +484,7 @@ class Replica:
             front_end=self._front_end if self.plan.has_front_end else None,
             log=self._log,
             front_page=lambda: self.plan.front_page and self._around.current_plan(self.plan).front_page,
-            discovery=self._discovery(run, owner) if self.plan.listening.is_followed else None,
+            discovery=self._discovery(run, owner),
             could_follow=could_follow,
         )
 
@@ -519,7 +523,10 @@ class Replica:
             await self._note(cause.text)
         return cause, healthy_s
 
-    def _discovery(self, run: Run, owner: int | None) -> Discovery:
+    def _discovery(self, run: Run, owner: int | None) -> Discovery | None:
+        missed = self._around.kept_ports.missed(self.plan, self._port)
+        if not following(self.plan.listening, missed).is_followed:
+            return None
         from scheduler.agent.discovery import Discovery
 
         return Discovery(
@@ -527,7 +534,7 @@ class Replica:
             self._port,
             owner=owner,
             host=visitor_host(self.plan),
-            settings=lambda: self._around.current_plan(self.plan).listening,
+            settings=lambda: following(self._around.current_plan(self.plan).listening, missed),
             on_change=self._serve,
         )
 
@@ -559,6 +566,9 @@ class Replica:
         await trio.to_thread.run_sync(append_note, self._log, text)
 
     async def _wait_before_restart(self, cause: Cause, healthy_s: float | None) -> None:
+        missed = self._around.kept_ports.missed(self.plan, self.ports_given[0])
+        if missed and healthy_s is None and not cause.before_run and not self._around.sandbox.allows_own_ports:
+            cause = explain_taken(missed)
         self._starts.failed(cause, at_start=healthy_s is None)
         wait_s = self._backoff.failed(healthy_s or 0.0)
         if wait_s is None:

@@ -35,6 +35,7 @@ from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.kept import data_checks
 from scheduler.agent.kept.folders import KeptFolders
 from scheduler.agent.kept.model import is_successor
+from scheduler.agent.kept_ports import KeptPorts
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
@@ -148,6 +149,7 @@ class Runner:
             entitled=self._entitled,
             confirm=self._confirm,
             ports_given=self._ports_given,
+            kept_ports=KeptPorts(config.node_id, ledger, folders.apps / ".ports", rng, self._ports_held),
             predecessor_end=self._predecessor_end,
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
@@ -194,6 +196,7 @@ class Runner:
             nursery.start_soon(self._kept.run)
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
+            nursery.start_soon(self._around.kept_ports.run)
             nursery.start_soon(self._around.builder.keep_pruned, self._source.apps)
             nursery.start_soon(self._around.builder.recorder.run)
             task_status.started()
@@ -312,6 +315,7 @@ class Runner:
         for replica_id, replica in self._replicas.items():
             if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
                 replica.hurry()  # its app was removed and deployed again
+        self._note_ports()
         self._refused.clear()
         for assignment in () if self._stopping else (each for each in plan.start if each.app not in self._suspended):
             with Isolation(f"a replica of {assignment.app}") as isolation:
@@ -388,7 +392,24 @@ class Runner:
 
     def ports_in_use(self) -> set[int]:
         ports = {port for replica in self._replicas.values() for port in replica.ports_given}
+        ports |= self._around.kept_ports.reserved()
         return ports if self._runs is None else ports | self._runs.ports()
+
+    def _ports_held(self, plan: ReplicaPlan) -> set[int]:
+        """Return the ports of the other runs, and the published ones. A volume's previous writer has ended."""
+        held = set(self._ledger.state.ports.owners() if self._ledger else ())
+        for replica in self._replicas.values():
+            own, front_end = replica.ports_given
+            held.add(front_end)
+            if replica.plan.app != plan.app or not (plan.volumes or replica.plan.replica_id == plan.replica_id):
+                held.add(own)
+        return held if self._runs is None else held | self._runs.ports()
+
+    def _note_ports(self) -> None:
+        """Note the port of each app's oldest replica, which has its files until a rollout has succeeded."""
+        for replica in sorted(self._replicas.values(), key=lambda each: each.plan.assignment_index, reverse=True):
+            if not replica.retiring:
+                self._around.kept_ports.note(replica.plan, replica.ports_given[0])
 
     def _begin(self, nursery: trio.Nursery, plan: ReplicaPlan, record: ReplicaRecord | None) -> None:
         replica = Replica(plan, self._around, record=record, on_change=self._on_change)
@@ -479,6 +500,7 @@ class Runner:
         if self._around.sandbox.owner_of("") is not None:
             self._folders.apps.chmod(0o711)
         self._kept.load()
+        self._around.kept_ports.load()
         return replica_files.read_records(self._folders)
 
     async def _forget(self, replica_id: str) -> None:

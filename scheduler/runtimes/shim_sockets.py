@@ -410,6 +410,8 @@ class SocketBroker:
             self._answer(request, error=error.errno or EINVAL)
             return
         try:
+            if self._port and kind & SOCK_KIND == SOCK_STREAM:  # the previous run's connections would block $PORT
+                made.setsockopt(_socket.SOL_SOCKET, _socket.SO_REUSEADDR, 1)
             if family != AF_NETLINK and not (self._connects and kind & SOCK_KIND == SOCK_STREAM):
                 self._lock(made, kind & SOCK_KIND, is_ping=(family, protocol) in PING)
             if self._owner is not None:

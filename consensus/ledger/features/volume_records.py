@@ -117,6 +117,7 @@ class AppVolumes:
     next_snapshot: int = 1
     operation: VolumeOperation | None = None
     problem: str = ""  # as reported by the node, such as a missing folder or a failed snapshot
+    port: int = added(31, 0)  # the $PORT of a process app; 0: none is recorded
 
     def volume(self, name: str) -> Volume | None:
         return next((volume for volume in self.volumes if volume.name == name), None)
@@ -239,6 +240,15 @@ class ReportVolumes:
     problem: str
 
 
+@VOLUMES.message("volumes.port", level=31)
+@dataclass(frozen=True, slots=True)
+class KeepPort:
+    """Records the $PORT that an app may have saved in its volumes. A port that is recorded already stays."""
+
+    app: str
+    port: int
+
+
 @VOLUMES.message("volumes.begin")
 @dataclass(frozen=True, slots=True)
 class BeginOperation:
@@ -309,6 +319,7 @@ VolumeChange = (
     AddVolume
     | RecordSnapshot
     | ReportVolumes
+    | KeepPort
     | BeginOperation
     | AdvanceOperation
     | AbortOperation

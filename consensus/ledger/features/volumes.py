@@ -20,6 +20,7 @@ from consensus.ledger.features.volume_records import (
     AppVolumes,
     BeginOperation,
     DiscardLeftovers,
+    KeepPort,
     Leftover,
     OperationKind,
     Outcome,
@@ -100,6 +101,8 @@ class VolumesState:
                 return self._record_snapshot(change, context)
             case ReportVolumes():
                 return self._report(change, context)
+            case KeepPort():
+                return self._keep_port(change)
             case BeginOperation():
                 return self._begin(change, context)
             case AdvanceOperation():
@@ -171,6 +174,14 @@ class VolumesState:
             return conflict(f"cannot report on the volumes of {change.app}", "they were moved or replaced meanwhile")
         volumes = tuple(replace(each, used_bytes=used.get(each.name, each.used_bytes)) for each in record.volumes)
         self._apps[record.app] = replace(record, volumes=volumes, problem=change.problem[:TEXT_CHARACTERS_MAX])
+        return done()
+
+    def _keep_port(self, change: KeepPort) -> Result:
+        if not 0 < change.port < 1 << 16:
+            return usage(f"invalid port {change.port}")
+        if (record := self._apps.get(change.app)) is None:
+            return missing(f"{change.app} has no volumes")
+        self._apps[record.app] = replace(record, port=record.port or change.port)
         return done()
 
     def _begin(self, change: BeginOperation, context: Context) -> Result:

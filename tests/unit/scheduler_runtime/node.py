@@ -72,8 +72,8 @@ class Sources:
 class LocalLedger:
     """The real state, changed by real entries, without replication."""
 
-    def __init__(self) -> None:
-        self.script = Script()
+    def __init__(self, level: int = 1) -> None:
+        self.script = Script(level=level)
         self.me = self.script.founder
         self.has_quorum = True
         self.catch_up: Callable[[], object] = lambda: None  # what the leader's answer brings

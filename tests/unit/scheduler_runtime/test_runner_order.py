@@ -30,6 +30,7 @@ class Held:
         self.plan = plan
         self.retiring = False
         self.report = ReplicaReport(plan.replica_id, plan.app, 1, 0, ReplicaHealth.STARTING, 0, 0, "")
+        self.ports_given = (0, 0)
         self.end, self.ended = trio.Event(), trio.Event()
         Held.last = self
 

@@ -22,7 +22,7 @@ from scheduler.agent.replica_plan import is_exclusive, plan_of
 from scheduler.agent.restart_delay import RetryFacts
 from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.domain_names import sample_hosts
-from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.manifest import MemoryUse, decode_manifest
 from scheduler.planning.eviction import has_only_failed
 from scheduler.planning.handover import must_wait
 from scheduler.planning.model import shares_lease
@@ -114,7 +114,10 @@ class LedgerAssignments:
     def plan_for(self, assignment: Assignment) -> ReplicaPlan:
         plan = plan_in(self._ledger.state, assignment)
         state = self._ledger.state
-        if main := decode_manifest(state.releases[plan.app, plan.release].manifest).main_app:
+        manifest = decode_manifest(state.releases[plan.app, plan.release].manifest)
+        if not manifest.resources.has_memory_limit:
+            plan = replace(plan, memory_use=MemoryUse.UNLIMITED)
+        if main := manifest.main_app:
             release = state.releases[main, state.apps[main].current] if main in state.apps else None
             variable = "" if release is None else decode_manifest(release.manifest).url_variable
             plan = replace(plan, main_app=main, url_variable=variable)
@@ -144,6 +147,20 @@ def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:
     plan = plan_of(assignment, release)
     front_page = manifest.origin.front_page if is_on_trial(state.apps.get(release.app), release) else ""
     return replace(plan, secrets=manifest.secrets, domains=_health_hosts(state, plan), front_page=front_page)
+
+
+def has_soft_disk_limit(ledger: Ledger | None, plan: ReplicaPlan) -> bool:
+    """Return whether a run's disk limit applies only while the disk is nearly full, because its owner stated none.
+
+    Args:
+        ledger: None on an untrusted node, which always enforces the limit.
+    """
+    if plan.container is not None:
+        return plan.container.has_soft_disk_limit
+    if ledger is None:
+        return False
+    release = ledger.state.releases.get((plan.app, plan.release))
+    return release is None or not decode_manifest(release.manifest).resources.is_disk_reserved
 
 
 def _health_hosts(state: LedgerState, plan: ReplicaPlan) -> tuple[str, ...]:

@@ -120,6 +120,7 @@ class ReplicaContext:
     confirm: Callable[[ReplicaPlan], Awaitable[float]]  # by asking now; raises unless it belongs here
     ports_given: Callable[[], Container[int]]  # to the replicas of this node
     kept_ports: KeptPorts
+    has_soft_disk_limit: Callable[[ReplicaPlan], bool]
     wait_idle: Callable[[str], Awaitable[None]]  # until no request is in flight to this replica
     node: Mapping[str, str]  # FREECLOUD_NODE, FREECLOUD_ZONE
     database: int  # port of the SQL database here
@@ -295,6 +296,8 @@ async def make_launch(
         from scheduler.agent.container_launch import as_container
 
         return await as_container(launch, plan, around, prepared, secret_values)
+    if around.has_soft_disk_limit(plan):
+        launch = replace(launch, file_bytes_max=FILE_BYTES_MAX)
     owner = around.sandbox.owner_of(replica_files.user_of(plan))
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
     private_tmp, fixed = around.sandbox.private_tmp(), around.sandbox.fixed_paths

@@ -5,7 +5,7 @@ stopped, and loses its caches, logs and temporary files. It does not start again
 Between two scans an app can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds a process app's single
 files at once.
 
-A container that states no limit has a soft one, which applies only while the disk is nearly full.
+On a trusted node, an app that states no limit has a soft one, which applies only while the disk is nearly full.
 """
 
 from __future__ import annotations

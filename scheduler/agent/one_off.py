@@ -181,7 +181,7 @@ class OneOff:
             with trio.CancelScope(shield=True):  # from here on there may be a process, which `stop` must find
                 port = ports.free_port(around.rng, around.ports_given())
                 self.started = Started(
-                    self.record, token, port, plan.disk_bytes, timeout_s, boottime(), plan.has_soft_disk_limit
+                    self.record, token, port, plan.disk_bytes, timeout_s, boottime(), around.has_soft_disk_limit(plan)
                 )
                 await trio.to_thread.run_sync(_write_started, folder, self.started)
                 launch = await make_launch(

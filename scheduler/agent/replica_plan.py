@@ -6,7 +6,7 @@ from consensus.ledger.records import Assignment, Release
 from mesh.errors import FreecloudError
 from scheduler.agent.health_gate import START_S_MAX
 from scheduler.manifest.domain_names import sample_hosts
-from scheduler.manifest.manifest import AppKind, decode_manifest
+from scheduler.manifest.manifest import AppKind, Manifest, MemoryUse, decode_manifest
 from scheduler.planning.model import shares_lease
 from scheduler.runtimes.messages import HealthCheck, ReplicaPlan, RestartPolicy
 
@@ -61,7 +61,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         container=manifest.container,
         container_port=manifest.network.port if manifest.container and manifest.kind is not AppKind.WORKER else 0,
         is_service=manifest.container is not None and manifest.kind is AppKind.SERVICE,
-        memory_use=manifest.resources.memory_use,
+        memory_use=_memory_use(manifest),
         memory_reserved_bytes=manifest.resources.memory_reserved_bytes or 0,
         replaces=assignment.replaces,
         url_variable=manifest.url_variable,
@@ -69,6 +69,12 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         folders=manifest.folders,
         discards_files=manifest.discards_files,
     )
+
+
+def _memory_use(manifest: Manifest) -> MemoryUse:
+    """Limit every process app, because an untrusted node does not watch its free memory. A trusted one lifts that."""
+    use = manifest.resources.memory_use
+    return MemoryUse.LIMITED if use is MemoryUse.UNLIMITED and manifest.container is None else use
 
 
 def is_exclusive(release: Release | None) -> bool:

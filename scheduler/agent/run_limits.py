@@ -63,7 +63,7 @@ class RunLimits:
             self._folder,
             plan.disk_bytes,
             run,
-            is_soft=plan.has_soft_disk_limit,
+            is_soft=self._around.has_soft_disk_limit(plan),
             has_volumes=plan.writes_to_node,
         )
         while True:

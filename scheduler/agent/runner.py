@@ -29,7 +29,7 @@ from mesh.faults import Isolation
 from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
 from scheduler.agent import replica_files
-from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
+from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments, has_soft_disk_limit
 from scheduler.agent.context import Bundles, Images, ReplicaContext, Volumes, fetch_source
 from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.kept import data_checks
@@ -150,6 +150,7 @@ class Runner:
             confirm=self._confirm,
             ports_given=self._ports_given,
             kept_ports=KeptPorts(config.node_id, ledger, folders.apps / ".ports", rng, self._ports_held),
+            has_soft_disk_limit=lambda plan: has_soft_disk_limit(ledger, plan),
             predecessor_end=self._predecessor_end,
             wait_idle=wait_idle or _at_once,
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},

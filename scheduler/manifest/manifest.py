@@ -126,7 +126,17 @@ class Resources:
     disk_bytes: int = 512 * MIB
     memory_use: MemoryUse = added(30, MemoryUse.STATED, compare=False)
     memory_reserved_bytes: int | None = added(30, None)  # `memory_reserved`, the least to reserve; 0 for `auto`
-    is_disk_reserved: bool = added(30, True, compare=False)
+    is_disk_reserved: bool = added(30, True, compare=False)  # the owner has stated `disk`
+
+    @property
+    def has_memory_limit(self) -> bool:
+        """Whether `memory_bytes` is a limit on a trusted node. On an untrusted one it always is.
+
+        An owner's limit is LIMITED only beside `memory_reserved`. Otherwise that marks an older release's default.
+        """
+        if self.memory_use is MemoryUse.LIMITED:
+            return self.memory_reserved_bytes is not None
+        return self.memory_use is MemoryUse.STATED
 
 
 @dataclass(frozen=True, slots=True)

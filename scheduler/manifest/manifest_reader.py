@@ -118,7 +118,7 @@ def manifest_of(tree: Node) -> Manifest:
         env=env,
         secrets=_secrets(top, env),
         replicas=_replicas(top, exclusive),
-        resources=read_resources(top, runtime == CONTAINER),
+        resources=read_resources(top),
         health=_health(health, runtime == CONTAINER),
         constraints=_constraints(top),
         spread=_spread(top),

@@ -1,4 +1,4 @@
-"""Reads the manifest's `resources`, and decides which of them the owner has stated. Only those are reserved."""
+"""Reads the manifest's `resources`, and decides which of them the owner has stated. Only those are binding."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ AUTO = "auto"
 MEMORY_BYTES_MIN, MEMORY_BYTES_MAX = 4 * MIB, 1 << 40
 
 
-def read_resources(top: Section, is_container: bool) -> Resources:
-    default = Resources(memory_use=MemoryUse.UNLIMITED if is_container else MemoryUse.LIMITED, is_disk_reserved=False)
+def read_resources(top: Section) -> Resources:
+    default = Resources(memory_use=MemoryUse.UNLIMITED, is_disk_reserved=False)
     if not top.has("resources"):
         return default
     section = Section(top.node_of("resources"), "resources", KEYS)
@@ -24,6 +24,8 @@ def read_resources(top: Section, is_container: bool) -> Resources:
     reserved_bytes, use = _reserved_bytes(section), default.memory_use
     if section.has("memory"):
         use = MemoryUse.STATED if reserved_bytes is None else MemoryUse.LIMITED
+    elif reserved_bytes is not None:
+        memory_bytes = max(memory_bytes, reserved_bytes)
     if use is MemoryUse.LIMITED and (reserved_bytes or 0) > memory_bytes:
         what = "resources.memory_reserved is more than the memory limit"
         raise mistake(section.node_of("memory_reserved"), what, hint="raise resources.memory")
@@ -46,7 +48,7 @@ def _reserved_bytes(section: Section) -> int | None:
 
 
 def as_detected(resources: Resources, stated: Container[str]) -> Resources:
-    """Treat the sizes that detection chose as limits only. `stated` has the keys that the owner has set since."""
-    if resources.memory_use is MemoryUse.STATED and "resources.memory" not in stated:
-        resources = replace(resources, memory_use=MemoryUse.LIMITED)
+    """Treat the sizes that detection chose like defaults. `stated` has the keys that the owner has set since."""
+    if "resources.memory" not in stated:
+        resources = replace(resources, memory_use=MemoryUse.UNLIMITED)
     return resources if "resources.disk" in stated else replace(resources, is_disk_reserved=False)

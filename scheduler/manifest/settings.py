@@ -20,6 +20,7 @@ from scheduler.manifest.manifest import (
     CronJob,
     Manifest,
     Pairs,
+    Resources,
     VolumeSpec,
     show_duration,
 )
@@ -95,7 +96,7 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "spa": _flag(manifest.spa),
         "packages": ", ".join(_package(name, wanted) for name, wanted in manifest.packages.listed),
         "resources.cpu": _number(resources.cpu),
-        "resources.memory": manifest_size(resources.memory_bytes),
+        "resources.memory": manifest_size(resources.memory_bytes) if _has_memory_size(manifest) else "",
         "resources.memory_reserved": "" if reserved is None else manifest_size(reserved) if reserved else "auto",
         "resources.disk": manifest_size(resources.disk_bytes),
         "public": _flag(manifest.public),
@@ -110,6 +111,14 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "processes": f"{{{processes}}}" if processes else "",
         "cron": f"[{', '.join(map(_job, manifest.cron))}]" if manifest.cron else "",
     }
+
+
+def _has_memory_size(manifest: Manifest) -> bool:
+    """Return whether `resources.memory` is more than a default that limits nothing."""
+    resources = manifest.resources
+    if resources.has_memory_limit or manifest.untrusted or manifest.hosted:
+        return True
+    return resources.memory_bytes not in (Resources().memory_bytes, resources.memory_reserved_bytes)
 
 
 def _attached(manifest: Manifest) -> dict[str, str]:

@@ -29,7 +29,7 @@ def memory_bytes(app: str, resources: Resources, measured: Mapping[str, int], *,
     if resources.memory_use is MemoryUse.STATED or not is_trusted:
         return resources.memory_bytes
     used = max(measured.get(app, FIRST_GUESS_BYTES), resources.memory_reserved_bytes or 0)
-    return used if resources.memory_use is MemoryUse.UNLIMITED else min(used, resources.memory_bytes)
+    return min(used, resources.memory_bytes) if resources.has_memory_limit else used
 
 
 def disk_bytes(resources: Resources) -> int:

@@ -160,10 +160,6 @@ class ReplicaPlan:
         return bool(self.container_port) and (is_named or not self.is_service or bool(self.health.path))
 
     @property
-    def has_soft_disk_limit(self) -> bool:
-        return self.container is not None and self.container.has_soft_disk_limit
-
-    @property
     def volume_app(self) -> str:
         """The app whose volumes this replica has or mounts, or ""."""
         return self.app if self.volumes else "" if self.container is None else self.container.mounted_app

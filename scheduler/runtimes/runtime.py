@@ -31,7 +31,7 @@ PIDS_MAX = 512
 DESCRIPTORS_MAX = 1024
 
 FILE_BYTES_MAX = 1 << 50
-"""Replaces the limit on the size of one file for a run with volumes, because a volume may exceed its `size`."""
+"""Replaces the limit on the size of one file for a run with volumes or a soft disk limit, which it may exceed."""
 
 MEMORY_ADVICE = "raise resources.memory in app.yaml"
 

@@ -101,8 +101,8 @@ SLOW_CASES: dict[str, tuple[dict[str, str], dict[str, Any]]] = {
     "worker": ({"app.py": WORKER}, {"kind": "worker"}),
     "port": ({"app.py": SERVER}, {"env": {"LISTEN": "3917"}}),
     "path": ({"app.py": SERVER}, {"health": {"path": "/healthz"}}),
-    "hungry": ({"app.py": HUNGRY}, {"resources": {"cpu": 0.5}}),
-    "parent": ({"app.py": PARENT}, {"resources": {"cpu": 0.5}}),
+    "hungry": ({"app.py": HUNGRY}, {"resources": {"cpu": 0.5, "memory": "128Mi"}}),
+    "parent": ({"app.py": PARENT}, {"resources": {"cpu": 0.5, "memory": "128Mi"}}),
     "prefork": ({"app.py": PREFORK}, {}),
     "task": ({"app.py": "print('migrated')"}, {}),
 }

@@ -126,7 +126,7 @@ def test_changes_name_added_changed_and_removed_settings() -> None:
         'env.NEW: (not set) -> ""',
         "env.OLD: x -> (not set)",
         "replicas: 5 -> 2",
-        "resources.memory: 384Mi -> 128Mi",
+        "resources.memory: 384Mi -> (not set)",
     ]
     assert changes_between(after, parse(WEB + "env: {NEW: ''}"), 2) == []  # the app keeps its number
 

@@ -9,10 +9,11 @@ import pytest
 
 from consensus.ledger.records import Assignment, Release, ReleaseState
 from mesh.errors import ManifestError
+from scheduler.agent.assignments import has_soft_disk_limit
 from scheduler.agent.replica_plan import plan_of
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import draft_change, draft_deploy
-from scheduler.manifest.manifest import MIB, MemoryUse, decode_manifest, encode_manifest
+from scheduler.manifest.manifest import MIB, MemoryUse, Resources, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member, stored_at_level_29
@@ -85,8 +86,8 @@ def test_a_stated_size_is_reserved_however_little_is_used(resources):
 @pytest.mark.parametrize(
     ("text", "use"),
     [
-        (APP, MemoryUse.LIMITED),
-        (DETECTED, MemoryUse.LIMITED),
+        (APP, MemoryUse.UNLIMITED),
+        (DETECTED, MemoryUse.UNLIMITED),
         (APP + "resources: {memory: 128Mi}", MemoryUse.STATED),
         (APP + "resources: {memory: 1Gi, memory_reserved: auto}", MemoryUse.LIMITED),
         (BOX, MemoryUse.UNLIMITED),
@@ -106,6 +107,19 @@ def test_only_stated_memory_protects_an_app_on_a_machine_that_runs_short(text, l
     assert plan_of(assignment, stored(text, level)).guaranteed_memory_bytes == mib * MIB
 
 
+def test_a_limit_that_an_older_release_did_not_state_is_lifted():
+    assert not Resources(memory_use=MemoryUse.LIMITED).has_memory_limit
+    assert parse(APP + "resources: {memory: 1Gi, memory_reserved: auto}").resources.has_memory_limit
+
+
+@pytest.mark.parametrize(
+    ("text", "mib"), [(APP, 128), (DETECTED, 512), (APP + "resources: {memory_reserved: 1Gi}", 1024)]
+)
+def test_an_untrusted_node_limits_memory_and_disk_that_the_owner_did_not_state(text, mib):
+    plan = plan_of(Assignment("web-1", "web", 1, member(1).node_id, 1, 0, ""), stored(text))
+    assert (plan.memory_limit_bytes, has_soft_disk_limit(None, plan)) == (mib * MIB, False)
+
+
 def test_a_cron_job_does_not_need_the_memory_of_its_apps_replica():
     cluster = small_node()
     jobs = "cron: [{name: tidy, schedule: '* * * * *', command: tidy}]\n"
@@ -120,7 +134,7 @@ def test_setting_the_memory_of_a_detected_app_states_it_until_it_is_unset():
     assert change.manifest.resources.memory_use is MemoryUse.STATED
     base = replace(stored(DETECTED), manifest=encode_manifest(change.manifest))
     assert draft_deploy(AppYaml(DETECTED), base).manifest.resources.memory_use is MemoryUse.STATED
-    assert draft_change(base, {}, ["resources.memory"]).manifest.resources.memory_use is MemoryUse.LIMITED
+    assert draft_change(base, {}, ["resources.memory"]).manifest.resources.memory_use is MemoryUse.UNLIMITED
 
 
 def test_another_setting_leaves_the_limit_of_an_older_release():

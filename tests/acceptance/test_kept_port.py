@@ -8,8 +8,10 @@ import pytest
 
 from bench.meshes import scratch
 from cli.backup.passphrase import VARIABLE
+from tests.acceptance.test_released_mesh import start, stop, use_released_version
 from tests.e2e.cluster import cluster
 from tests.e2e.notes_app import ask
+from tests.old_versions import LAST_RELEASE
 from tests.tools.restic import require_restic
 
 pytestmark = pytest.mark.deadline(600)
@@ -46,11 +48,11 @@ def run(node, *words):
     return done.out
 
 
-def deploy(mesh):
+def deploy(mesh, code=APP):
     """Deploy the app, and return its first port."""
     source = mesh.folder / "books"
     source.mkdir(exist_ok=True)
-    (source / "app.py").write_text(APP)
+    (source / "app.py").write_text(code)
     (source / "app.yaml").write_text("name: books\ncommand: exec python app.py\nvolumes: {data: data}\n")
     run(mesh.nodes[0], "deploy", source)
     return ask(mesh.nodes[0], "books", "/")[0]
@@ -69,6 +71,25 @@ def test_the_port_outlasts_a_restart_a_reboot_and_another_programs_use_of_it(mes
     assert f"usual $PORT, {port}, is taken" in run(node, "apps", "logs", "books")
     run(node, "apps", "restart", "books")
     assert ask(node, "books", "/") == [port, port]
+
+
+@pytest.mark.nightly
+def test_an_app_of_the_last_release_keeps_its_port_and_the_paths_that_it_resolved(mesh):
+    use_released_version(mesh, mesh.folder, LAST_RELEASE)
+    (node,) = mesh.start(1)
+    port = deploy(mesh, APP.replace("socketserver.TCPServer", "http.server.HTTPServer"))
+
+    def inside(script):
+        return run(node, "apps", "exec", "books", "-n", "--", "sh", "-c", script).strip()
+
+    resolved = inside("realpath data/port")
+    stop(node)
+    start(node)
+    assert ask(node, "books", "/") == [port, port]
+    assert inside("echo kept > data/note; realpath data/port") == resolved
+    run(node, "apps", "restart", "books")
+    assert ask(node, "books", "/") == [port, port]
+    assert inside(f"realpath data/port; cat data/note {resolved}").split() == ["/app/data/port", "kept", str(port)]
 
 
 @pytest.mark.nightly

@@ -14,6 +14,7 @@ from consensus.ledger.features.volume_records import (
     AbortOperation,
     BeginOperation,
     DiscardLeftovers,
+    KeepPort,
     Leftover,
     Reason,
     VolumeChange,
@@ -52,6 +53,7 @@ from mesh.errors import FreecloudError, MissingError, OutcomeUnknown, Unavailabl
 from mesh.names import NodeId
 from mesh.rpc.failures import sole_error
 from scheduler.planning.model import ClusterView
+from scheduler.ports import PORT_FIRST, PORT_LAST
 from scheduler.volumes.tools.worker import marks
 
 TAR = "application/x-tar"
@@ -130,6 +132,7 @@ async def check_imports(call: Call) -> ImportRoom:
 async def import_volume(call: Call) -> Lines[VolumeProgress]:
     """Check the request, store its body, and begin the import. `node` is only a preference, for new volumes."""
     services, app, node, prefer = call.services, call.path("app"), _given(call, "node"), None
+    app_port = _app_port(call)
     size_bytes, head = int(call.request.headers.get("content-length", "0")), b""
 
     async def body() -> AsyncIterator[bytes]:
@@ -167,6 +170,11 @@ async def import_volume(call: Call) -> Lines[VolumeProgress]:
             await _delete_upload(services, upload)
         raise
     progress, name = _progress(services, begin), begin.operation.names[0]
+    if app_port is not None:
+        try:
+            await _propose(services, KeepPort(app, app_port))
+        except FreecloudError as error:  # the import has begun, and matters more
+            progress.line["warnings"].append(f"{app} may not keep its port {app_port}: {error}")
     if node is not None and prefer != begin.operation.target:
         progress.line["warnings"].append(f"the volumes of {app} are on {progress.line['node']}, not on {node}")
     if not any(
@@ -175,6 +183,15 @@ async def import_volume(call: Call) -> Lines[VolumeProgress]:
     ):
         progress.line["warnings"].append(f"{app}/{name} is unused until the app {app} names it in `volumes`")
     return progress.follow(begin)
+
+
+def _app_port(call: Call) -> int | None:
+    """Return the `$PORT` that the app of an imported volume had, if the request names it."""
+    if (text := _given(call, "app_port")) is None:
+        return None
+    if not re.fullmatch(r"[0-9]{5}", text) or not PORT_FIRST <= int(text) <= PORT_LAST:
+        raise UsageError(f"parameter 'app_port' must be a port from {PORT_FIRST} to {PORT_LAST}, not {text!r}")
+    return int(text)
 
 
 async def _delete_upload(services: Services, upload: str) -> None:

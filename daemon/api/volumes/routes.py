@@ -76,7 +76,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         "import_volume",
         ARCHIVE,
         adds=True,
-        query=schema((), volume="string", node="string", create="boolean"),
+        query=schema((), volume="string", node="string", create="boolean", app_port="integer"),
         is_job=True,
     ),
     Operation(

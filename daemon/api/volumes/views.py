@@ -54,7 +54,7 @@ def _volume_document(view: ClusterView, app: str, name: str, spec: VolumeSpec | 
     volume = None if record is None else record.volume(name)
     saved_ms = 0 if record is None or volume is None else record.saved_ms(volume)
     state, detail = _state(view, record, name, spec, bool(mounted_by))
-    return {
+    document: Volume = {
         "app": app,
         "name": name,
         "node": None if record is None else view.name_of(record.node),
@@ -71,6 +71,9 @@ def _volume_document(view: ClusterView, app: str, name: str, spec: VolumeSpec | 
         "saved_at": when(saved_ms) or None,
         "saved_age_s": max(view.wall_ms - saved_ms, 0) / 1000 if saved_ms else None,
     }
+    if record is not None and record.port:
+        document["app_port"] = record.port
+    return document
 
 
 def _state(

@@ -110,8 +110,9 @@ def _export(archive: SectionWriter, context: Context, volume: Volume, number: in
             failure = error
 
     path = f"{PATH}/{segment(app)}/export"
+    port = {"app_port": volume["app_port"]} if "app_port" in volume else {}
     with closing(context.client.content("GET", path, timeout=EXPORT_S, volume=name, snapshot=number)) as response:
-        archive.add(VOLUME, {"app": app, "name": name, "node": volume["node"]}, body())
+        archive.add(VOLUME, {"app": app, "name": name, "node": volume["node"], **port}, body())
     return failure
 
 
@@ -158,7 +159,8 @@ def _restore_volume(entry: Entry, context: Context) -> None:
         if volume["snapshot"] is None and _take_snapshot(context, app)[0] is None:
             _warn_of_single_copy(context, app, name)
         return
-    query = urlencode({"volume": name, "node": entry.header["node"], "create": "true"})
+    port = {"app_port": entry.header["app_port"]} if "app_port" in entry.header else {}
+    query = urlencode({"volume": name, "node": entry.header["node"], "create": "true", **port})
     try:
         done: VolumeProgress = context.client.send_file(
             "POST",

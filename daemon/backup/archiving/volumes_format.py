@@ -1,6 +1,6 @@
 """The entries of a backup's `volumes` section.
 
-    volume           app, name, node
+    volume           app, name, node, and app_port if the app keeps one
     missing-volume   app, name, why
 
 A volume's body is a tar archive followed by the 32 bytes of its SHA-256. A body with another end is an attempt that

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 VolumeState = Literal[
     "in-use", "unused", "pending", "moving", "restoring", "importing", "recovering", "node-down", "problem"
@@ -31,6 +31,7 @@ class Volume(TypedDict):
     snapshot: int | None  # Number of the snapshot that a recovery would use
     saved_at: str | None  # A recovery would lose the writes after this time (ISO 8601, UTC)
     saved_age_s: float | None  # Seconds since then
+    app_port: NotRequired[int]  # The `$PORT` that its app keeps; absent until a process app has run with it
 
 
 class SnapshotVolume(TypedDict):

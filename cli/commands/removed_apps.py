@@ -94,7 +94,7 @@ def key_lines(app: KeptApp) -> Iterator[str]:
 
 
 def find_kept(client: Client, name: str) -> list[KeptApp]:
-    """List the removed apps that have this name, or are of this project."""
+    """List the removed apps that have this name, or are of this project, and from which a deploy would inherit."""
     try:
         answer: RemovedApps = client.get(PATH, name=name)
     except MissingError:  # the node has an earlier version
@@ -103,7 +103,11 @@ def find_kept(client: Client, name: str) -> list[KeptApp]:
         if error.stable_code != "scope":
             raise
         return []  # the token is limited to one app
-    return answer["apps"]
+    return [app for app in answer["apps"] if app["removed_at"] or _has_attachable_data(app)]
+
+
+def _has_attachable_data(app: KeptApp) -> bool:
+    return any(each["kind"] != "set_aside" for each in app["data"])
 
 
 def offer_kept_data(options: argparse.Namespace, client: Client, name: str) -> None:

@@ -39,7 +39,7 @@ class PriorState:
 
     def require_no_data(self) -> None:
         """Refuse to start a program on data that the user may have forgotten."""
-        name, holders = self._apps[-1], [app for app in self._apps if self._holdings[app]]
+        name, holders = self._apps[-1], [app for app in self._apps if self._would_inherit(app)]
         found = [str(each) for app in holders for each in self._holdings[app] if each.kind != "app"]
         found = found or [str(each) for app in holders for each in self._holdings[app]]
         if all(record is not None and record.manifest.project == name for record in self._records.values()):
@@ -56,6 +56,10 @@ class PriorState:
                 hint=f"add --reuse-data, choose another name with --name, or run {in_words(cures)}",
                 code="catalog.data-exists",
             )
+
+    def _would_inherit(self, app: str) -> bool:
+        """Check whether a new app would get anything. Set-aside files, as from a failed install, stay apart from it."""
+        return self._records.get(app) is not None or any(each.kind != "set_aside" for each in self._holdings[app])
 
     async def restore(self, releases: InstallationReleases) -> str:
         """Remove what the install has created, also after a cancellation. Return why some of it is left, or ""."""

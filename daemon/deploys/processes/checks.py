@@ -120,7 +120,7 @@ async def checked_draft(
         what = f"the settings of the process {app} contradict those of {main.name}"
         raise UsageError(what, why=error.what, hint=error.hint, code=error.stable_code) from error
     if removed is not None and base is removed.release:
-        draft = as_successor(draft, removed)
+        draft = as_successor(services, draft, removed)
     await check_draft(services, FOR_PROCESSES.principal, draft)
     origin = Origin(main.origin.commit, main.origin.is_dirty)
     return replace(draft, manifest=replace(draft.manifest, origin=origin, commit=main.commit))

@@ -43,7 +43,7 @@ async def draft_app(
         return draft
     with _kept_settings(record):
         draft = await services.scheduler.draft(file, unedited, removed=record.release, deadline=None)
-    return as_successor(draft, record)
+    return as_successor(services, draft, record)
 
 
 async def draft_program(
@@ -58,15 +58,18 @@ async def draft_program(
         draft = await services.scheduler.draft_installed(
             file, installed, values, removed=record.release, deadline=change_deadline(services)
         )
-    return as_successor(draft, record)
+    return as_successor(services, draft, record)
 
 
-def as_successor(draft: Draft, record: RemovedApp) -> Draft:
+def as_successor(services: AppComponents, draft: Draft, record: RemovedApp) -> Draft:
     """Turn a draft that is based on a removed app's last release into the first one of a new app."""
     from daemon.deploys.removed.holdings import in_words, keys_in_words
 
-    notice = f"{record.name} was removed earlier, and gets back {in_words(['its data', *keys_in_words(record)])}"
-    return replace(draft, base=None, removed=record.release, notices=(notice, *draft.notices))
+    name = record.name
+    notices = [f"{name} was removed earlier, and gets back {in_words(['its data', *keys_in_words(record)])}"]
+    if any(each.is_kept and each.app == name for each in services.ledger.state.volumes.leftovers):
+        notices.append(f"the files that were set aside stay apart from the app; see `freecloud volumes list {name}`")
+    return replace(draft, base=None, removed=record.release, notices=(*notices, *draft.notices))
 
 
 @contextmanager

@@ -83,6 +83,7 @@ class KeptFolderReport:
     app: str
     release: int
     assignment_index: int
+    is_spent: bool = False  # no replica takes it over, and its files are about to be set aside or deleted
 
 
 @dataclass(frozen=True, slots=True)

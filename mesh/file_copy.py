@@ -176,7 +176,7 @@ def serve(action: str, path: str, *, is_container: bool = False) -> int:
         while sys.stdin.buffer.read(PIECE_BYTES):  # the padding
             pass
         if is_container and _is_in_image(path, old):
-            os.write(2, b"the path is not in a volume, so the copy is lost when the container restarts\n")
+            os.write(2, b"the path is not in a volume, so the next release will not have the copy\n")
         os.write(1, b"%d %d" % (files, size_bytes))
     except FAILURES as error:
         os.write(2, os.fsencode(" ".join(cause_of(error).split("\n"))) + b"\n")

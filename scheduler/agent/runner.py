@@ -167,6 +167,7 @@ class Runner:
         )
         self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
         self._kept = KeptFolders(config.node_id, self._around, source, ledger, self._newcomers, on_change)
+        self._checks = data_checks.DataChecks(self._around, self.replicas)
         self._early = EarlyBuilds(self._around, source.plan_for)
 
     def _init_state(self) -> None:
@@ -193,7 +194,7 @@ class Runner:
                 await self._runs.adopt(nursery)
             if self._ledger is not None:
                 nursery.start_soon(self._follow_leader, self._ledger)
-                nursery.start_soon(data_checks.run_checks, self._ledger, self._around, self.replicas)
+                nursery.start_soon(self._checks.run, self._ledger)
             nursery.start_soon(self._kept.run)
             nursery.start_soon(self._ask_for_exclusive)
             nursery.start_soon(self._prune)
@@ -205,6 +206,7 @@ class Runner:
                 gone = self._gone  # of any end from here on, though it come before the wait has begun
                 self._compare(nursery)
                 self._kept.look_again()
+                self._checks.look_again()
                 if self._runs is not None:
                     self._runs.compare(nursery)
                 await self._wait(changes, gone)
@@ -413,13 +415,17 @@ class Runner:
                 self._around.kept_ports.note(replica.plan, replica.ports_given[0])
 
     def _begin(self, nursery: trio.Nursery, plan: ReplicaPlan, record: ReplicaRecord | None) -> None:
-        replica = Replica(plan, self._around, record=record, on_change=self._on_change)
+        replica = Replica(plan, self._around, record=record, on_change=self._replica_changed)
         self._replicas[plan.replica_id] = replica
         if self._ledger is not None and data_checks.needs_checks(plan):
             replica.report_data(holds_data=False, restart_index=0)
         self._started += 1
         self._between_ticks.wake()
         nursery.start_soon(self._live, replica)
+        self._on_change()
+
+    def _replica_changed(self) -> None:
+        self._checks.look_again()
         self._on_change()
 
     async def _live(self, replica: Replica) -> None:

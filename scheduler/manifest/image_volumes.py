@@ -79,7 +79,7 @@ def with_declared(
             taken = {each.name for each in manifest.volumes} | {*existing}
             is_only = not taken and len(_uncovered(manifest, declared)) == 1
             cure = f"add `volumes: {{{'data' if is_only else name}: {path}}}` to keep it"
-            notices.append(f"warning: the image stores data in {path}, which is lost at every restart; {cure}")
+            notices.append(f"warning: the image stores data in {path}, which starts empty in every release; {cure}")
     return manifest, notices
 
 

@@ -328,7 +328,8 @@ class _AppPlan:
         # for good and for bad in turns, and its replacement with it.
         report = self._view.report(assignment)
         keeps_failing = report is not None and (condition is Condition.FAILED or report.restarts >= TROUBLE_RESTARTS)
-        if keeps_failing and assignment.node in self._wish.troubled:
+        is_bound = self._app.state is ReleaseState.STABLE and replica_data.holds_data(self._view, assignment)
+        if keeps_failing and assignment.node in self._wish.troubled and not is_bound:
             return f"it keeps failing on {room.member.name}"
         return ""
 

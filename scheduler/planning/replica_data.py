@@ -67,7 +67,8 @@ def waiting_folders(view: ClusterView, app: App, replicas: Sequence[Replica]) ->
     for node, facts in view.gossip.items():
         if facts.record is None:
             continue
-        ended = {(each.app, each.release, each.assignment_index) for each in facts.record.kept_folders}
+        kept = [each for each in facts.record.kept_folders if not each.is_spent]
+        ended = {(each.app, each.release, each.assignment_index) for each in kept}
         ended |= {(each.app, each.release, each.assignment_index) for each in facts.record.replicas}
         for name, release, index in ended:
             if (name, release) == (app.name, app.current) and index not in live and (index < stopped_at or not live):

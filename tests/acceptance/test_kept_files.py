@@ -71,6 +71,10 @@ def test_a_container_keeps_its_layer_until_a_new_release_sets_it_aside(mesh, tmp
     run_volumes(node, "rm", "board", "--set-aside", "--yes")
     wait_until("they are deleted", lambda: not (node.home / "volumes/board").exists())
 
+    inside(node, "board", "echo private > /www/note")
+    run(node, "apps", "remove", "board", "--yes")
+    assert wait_set_aside(node)["name"] == "replica-4"
+
 
 def test_replicas_restart_on_their_own_files_which_outlast_a_drain_and_delay_no_removal(mesh, tmp_path):
     first, second = mesh.start(2)

@@ -252,7 +252,7 @@ def test_files_are_copied_and_users_chosen_in_a_container_on_another_node(
 
     new = write(tmp_path, {"new.ini": "new"}) / "new.ini"
     succeeded(run("cp", str(new), "own-web:/etc/a.ini"))
-    assert "lost when the container restarts" in succeeded(run("cp", str(new), "own-web:/etc")).err
+    assert "the next release will not have the copy" in succeeded(run("cp", str(new), "own-web:/etc")).err
     assert as_root("cat /etc/a.ini /etc/new.ini") == "newnew"
     for words in (("own-web:/nothing", str(tmp_path)), (str(large), "own-web:/no/thing")):
         assert ((done := run("cp", *words)).status, "No such file" in done.err) == (3, True), done.err

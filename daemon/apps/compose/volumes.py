@@ -200,7 +200,7 @@ class VolumePlan:
             paths = {path for path, (_, name) in before.items() if name == self._anonymous(service, path)}
         for path in sorted(paths - _taken_paths(service)):
             if is_scaled(service, self._facts) and not self._holders(self._anonymous(service, path)):
-                what = f"{service.name} has several replicas, so the image's VOLUME {path} is emptied at each restart"
+                what = f"{service.name} has several replicas, so the image's VOLUME {path} is empty in each release"
                 self._report.note(service.node.place, what)
             else:
                 yield Mount(MountKind.ANONYMOUS, "", path, False, "", service.node)

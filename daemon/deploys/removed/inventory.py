@@ -76,13 +76,15 @@ async def find_removed(services: AppComponents, name: str) -> RemovedApp | None:
 
 
 def is_ending(services: AppComponents, record: RemovedApp) -> bool:
-    """Check whether a node that is up still has a replica of a removed app."""
+    """Check whether a node that is up still has a replica of a removed app, or has yet to set its files aside."""
     if any(each.app == record.name for each in services.ledger.state.assignments.values()):
         return True
     for node in record.nodes:
         seen = observed(services, node)
-        replicas = seen.record.replicas if seen.record is not None and seen.state == "alive" else ()
-        if any(each.app == record.name for each in replicas):
+        if seen.record is None or seen.state != "alive":
+            continue
+        apps = {each.app for each in seen.record.replicas} | {each.app for each in seen.record.kept_folders}
+        if record.name in apps:
             return True
     return False
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 import trio
 
@@ -16,6 +17,7 @@ from scheduler.manifest.manifest import STATIC
 from scheduler.runtimes.messages import ReplicaPlan
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
     from scheduler.agent.replica import Replica
 
 logger = logging.getLogger(__name__)
@@ -24,30 +26,52 @@ CHECK_S_MAX = 30.0
 CHECK_EVERY_S = 600.0
 """For the replicas that the leader may move to spread them."""
 
+FAILURES = 2
+"""The leader moves a replica after a few more restarts than these, and must know by then whether it holds data."""
+
 
 def needs_checks(plan: ReplicaPlan) -> bool:
     """Return whether the leader's decisions depend on a replica's data. One with volumes stays on its node anyway."""
     return not (plan.discards_files or plan.volume_app or plan.exclusive or plan.runtime == STATIC)
 
 
-async def run_checks(ledger: Ledger, around: ReplicaContext, replicas: Callable[[], Sequence[Replica]]) -> None:
-    """Check each replica after a restart of its app was requested, and now and then, until cancelled."""
-    due_at = trio.current_time() + CHECK_EVERY_S
-    async with ledger.watch() as changes:
+class DataChecks:
+    """Checks a replica after a restart of its app was requested, while it keeps failing, and now and then."""
+
+    def __init__(self, around: ReplicaContext, replicas: Callable[[], Sequence[Replica]]) -> None:
+        self._around, self._replicas = around, replicas
+        self._wanted = trio.Event()
+        self._failures: WeakKeyDictionary[Replica, int] = WeakKeyDictionary()  # its restarts at its last check
+
+    def look_again(self) -> None:
+        """Wake `run`, because the cluster state or a replica's report has changed."""
+        self._wanted.set()
+
+    async def run(self, ledger: Ledger) -> None:
+        round_at = trio.current_time() + CHECK_EVERY_S
         while True:
-            is_due = trio.current_time() >= due_at
-            if is_due:
-                due_at = trio.current_time() + CHECK_EVERY_S
-            for replica in replicas():
-                plan, report, state = replica.plan, replica.report, ledger.state
-                if report.checked_restart < 0 or replica.retiring or plan.app not in state.apps:
-                    continue
-                restart = state.runs.of(plan.app).restart_index
-                is_asked = restart > max(plan.assignment_index, report.checked_restart)
-                if is_asked or (is_due and state.apps[plan.app].replicas > 1 and not report.holds_data):
-                    replica.report_data(holds_data=await holds_data(replica, around), restart_index=restart)
-            with trio.move_on_at(due_at):
-                await changes.receive()
+            self._wanted = trio.Event()
+            is_round = trio.current_time() >= round_at
+            if is_round:
+                round_at = trio.current_time() + CHECK_EVERY_S
+            for replica in self._replicas():
+                if self._is_due(ledger.state, replica, is_round=is_round):
+                    self._failures[replica] = replica.report.restarts
+                    restart_index = ledger.state.runs.of(replica.plan.app).restart_index
+                    replica.report_data(holds_data=await holds_data(replica, self._around), restart_index=restart_index)
+            with trio.move_on_at(round_at):
+                await self._wanted.wait()
+
+    def _is_due(self, state: LedgerState, replica: Replica, *, is_round: bool) -> bool:
+        plan, report = replica.plan, replica.report
+        if report.checked_restart < 0 or replica.retiring or plan.app not in state.apps:
+            return False
+        if state.runs.of(plan.app).restart_index > max(plan.assignment_index, report.checked_restart):
+            return True
+        if report.holds_data:
+            return False
+        is_failing = report.restarts >= FAILURES and report.restarts != self._failures.get(replica)
+        return is_failing or (is_round and state.apps[plan.app].replicas > 1)
 
 
 async def holds_data(replica: Replica, around: ReplicaContext) -> bool:

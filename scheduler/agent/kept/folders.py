@@ -70,8 +70,12 @@ class KeptFolders:
                 self._folders[kept.id] = replace(kept, plan=None if record is None else record.plan)
 
     def reports(self) -> tuple[KeptFolderReport, ...]:
-        plans = [each.plan for each in self._folders.values() if each.plan is not None and not each.is_spent]
-        return tuple(KeptFolderReport(each.app, each.release, each.assignment_index) for each in plans[:REPORTED_MAX])
+        reports = [
+            KeptFolderReport(each.app, each.plan.release, each.plan.assignment_index, each.is_spent)
+            for each in self._folders.values()
+            if each.plan is not None
+        ]
+        return tuple(reports[:REPORTED_MAX])
 
     async def put(self, folder: ReplicaFolder, plan: ReplicaPlan | None, *, has_run: bool = True) -> None:
         """Take the folder of a replica whose processes have ended."""
@@ -227,3 +231,4 @@ class KeptFolders:
         await remove_folder(self._around, kept.folder)
         del self._folders[kept.id]
         self._sizes.pop(kept.id, None)
+        self._on_change()

@@ -236,7 +236,7 @@ def test_the_image_s_volumes_are_kept_also_while_the_image_is_unknown() -> None:
 def test_replicas_drop_an_image_s_volume_only_if_it_has_no_data() -> None:
     mesh = Mesh()
     mesh.images["a"] = ImageConfig("amd64", volumes=("/data",))
-    assert mesh.deploy({"a": {"scale": 2}}) == {"a": {}} and "emptied at each restart" in mesh.last.notices[0]
+    assert mesh.deploy({"a": {"scale": 2}}) == {"a": {}} and "empty in each release" in mesh.last.notices[0]
     mesh.deploy({"a": {"scale": 1}})
     assert "services.a.scale: an app with volumes cannot have more than one replica" in mesh.refusal(
         {"a": {"scale": 2}}

@@ -125,7 +125,7 @@ def test_each_volume_of_a_new_apps_image_is_kept_unless_something_is_mounted_the
 )
 def test_other_apps_get_a_warning_with_another_name_for_each_path(case):
     manifest, notices = declared(paths=("/data/db", "/data/configdb"), **case)
-    assert manifest.volumes == () and all("lost at every restart" in each for each in notices)
+    assert manifest.volumes == () and all("starts empty in every release" in each for each in notices)
     assert len({each.partition("volumes: {")[2].partition(":")[0] for each in notices}) == 2
 
 

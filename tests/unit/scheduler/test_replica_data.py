@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from consensus.ledger.features.runs import RestartApp, SwitchApp, for_runs
-from gossip.record import KeptFolderReport
+from gossip.record import KeptFolderReport, ReplicaHealth
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.rebalancing import is_movable
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member
@@ -108,3 +108,11 @@ def test_replicas_with_data_are_not_moved_to_spread_them():
     assert is_movable(cluster.view(), cluster.facts.apps["web"], cluster.of("web"))
     cluster.with_data = {"web-1"}
     assert not is_movable(cluster.view(), cluster.facts.apps["web"], cluster.of("web"))
+
+
+@pytest.mark.parametrize("holds_data", [False, True])
+def test_a_replica_that_keeps_failing_moves_only_if_it_holds_no_data(holds_data):
+    cluster = running(1)
+    cluster.with_data = {"web-1"} if holds_data else set()
+    cluster.health["web-1"], cluster.restarts["web-1"] = ReplicaHealth.BACKING_OFF, 9
+    assert bool(cluster.plan().entries) != holds_data

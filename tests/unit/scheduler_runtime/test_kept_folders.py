@@ -146,3 +146,11 @@ for name in () if os.path.exists("a.bin") else ("a.bin", "b.bin"):
         setting.file("web-1", "b.bin").unlink()
         await node.until_healthy("web-1")
         await end(node)
+
+
+async def test_a_replica_that_keeps_failing_says_that_it_holds_data(tmp_path):
+    setting = Setting(tmp_path, code="open('notes.txt', 'w').write('a note')\nraise SystemExit(1)\n")
+    async with setting.running() as node:
+        [report] = await node.until(lambda reports: bool(reports) and reports[0].holds_data)
+        assert report.restarts >= 2
+        await end(node)

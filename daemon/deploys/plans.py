@@ -14,7 +14,7 @@ from daemon.deploys.apps import Deployment, with_main_app
 from daemon.deploys.caller import require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import describe_reuse, draft_app
-from daemon.deploys.steps.checks import check_draft, volume_notices
+from daemon.deploys.steps.checks import check_draft, stop_notices, volume_notices
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
 from daemon.web.auth import Principal
@@ -95,7 +95,7 @@ async def _describe(services: AppComponents, principal: Principal, draft: Draft,
         detached += await plan_processes(services, principal, draft, steps, notices)
     preview: Plan = {
         "steps": steps,
-        "reasons": [*notices, *volume_notices(services, draft), *plan.reasons],
+        "reasons": [*notices, *volume_notices(services, draft), *stop_notices(services, draft), *plan.reasons],
         "changes": changes,
         "detached": detached,
         "volumes": [{"name": each.name, "kind": each.kind, "path": each.path} for each in draft.manifest.volumes],

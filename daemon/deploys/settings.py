@@ -11,7 +11,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
-from daemon.deploys.steps.checks import check_draft, require_mounts, volume_notices
+from daemon.deploys.steps.checks import check_draft, require_mounts, stop_notices, volume_notices
 from daemon.deploys.steps.consent import check_data_kept
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.deploys.steps.rollouts import pending_warnings
@@ -102,7 +102,7 @@ async def plan_change(services: AppComponents, caller: Caller, request: Settings
     known = store.read(name)
     secrets = [_secret_change(each, "changed" if each in known else "added") for each in sorted(values)]
     secrets += [_secret_change(each, "removed") for each in sorted(request.remove_secrets)]
-    notices = [*draft.notices, *volume_notices(services, draft)]
+    notices = [*draft.notices, *volume_notices(services, draft), *stop_notices(services, draft)]
     if others := [each for each in store.pending(name) if each not in (*values, *request.remove_secrets)]:
         notices.append(f"the release also gets the pending changes of the secrets {', '.join(others)}")
     return {

@@ -32,6 +32,11 @@ WARM_UP_S = 60.0
 LAST_ERROR_LINES = 20
 """An error further from the end of the output is taken to be one that the app survived."""
 
+WARM_UP_WHILE_DOWN_S = 10.0
+
+WORKER_CRASHES_MAX = 4
+"""The number of different seconds in which workers of a starting run may die. Several that die together count once."""
+
 NAME_CHARACTERS_MAX = 30
 CAUSE_CHARACTERS_MAX = 106
 
@@ -52,6 +57,8 @@ _UNSUPPORTED_SQL = re.compile(
     r"|(?:NotSupported\w*|\berror|\bERROR|\bpq)\W*: .* is not supported$"
 )
 _EXTENSION_DENIED = re.compile(r'permission denied to create extension \\?"([a-z0-9_-]{1,40})\\?"')
+_WORKER_DIED = re.compile(r"Child process \[\d+\] died|Worker \(pid:\d+\) exited with code [1-9]")  # uvicorn, gunicorn
+_WAITS_AFTER_CRASH = re.compile(r"\[nodemon\] app crashed|Failed running '")  # the second is from `node --watch`
 _RUNS_NODE = re.compile(r"\b(?:node|npm|npx|yarn|pnpm)\b")
 _RUNTIMES = frozenset(("node", "npm", "npx", "yarn", "pnpm", "java", "ruby", "php", "perl", "go", "deno", "bun"))
 
@@ -167,9 +174,24 @@ def explain_status(path: str, status: int, host: str) -> Cause | None:
     return None
 
 
-def explain_front_page(text: str, status: int) -> Cause:
-    """Judge a failure of the front page. With 503 an app says that it will recover, so it gets until the deadline."""
-    return Cause(text, certain=status != 503, explained=True, patience_s=WARM_UP_S)
+def explain_front_page(text: str, status: int, *, has_volumes: bool = False) -> Cause:
+    """Judge a failure of the front page. With 503 an app says that it will recover, so it gets until the deadline.
+
+    An app with volumes is down meanwhile, so it gets less time to warm up after 500, the status of an exception.
+    """
+    patience_s = WARM_UP_WHILE_DOWN_S if has_volumes and status == 500 else WARM_UP_S
+    return Cause(text, certain=status != 503, explained=True, patience_s=patience_s)
+
+
+def explain_worker_crashes(log: Sequence[LogRecord]) -> Cause | None:
+    """Recognize a server that stays alive while the processes that run the app's code keep crashing."""
+    output = [each for each in log if each.stream != "freecloud"]
+    if output and _WAITS_AFTER_CRASH.search(output[-1].text):
+        return Cause("the app has crashed, and its file watcher waits for a change", crash=True, explained=True)
+    times = sorted({each.at_ms // 1000 for each in output if _WORKER_DIED.search(each.text)})
+    if len(times) >= WORKER_CRASHES_MAX:
+        return Cause("its server's workers keep crashing", crash=True, explained=True)
+    return None
 
 
 def advise_on_database(owner: str, lines: Sequence[str], *, is_managed: bool) -> str:

@@ -104,7 +104,7 @@ class Replica:
         self._stage = ReplicaStage.NONE
         self._port = self._own_port = 0
         self._run: Run | None = None
-        self._starts = StartRecord(fails_fast=plan.fails_fast)
+        self._starts = StartRecord(fails_fast=plan.fails_fast, has_volumes=bool(plan.volume_app))
         self._is_proven = False  # it has been healthy, or was adopted
         self._log = log_path(around.folders.logs, plan.app, plan.replica_id)
         self._is_built = False

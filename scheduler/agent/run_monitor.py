@@ -58,6 +58,9 @@ app is about to crash. For this long, a new replica without a health path must a
 FULL_SPEED_CPUS = 0.5
 """On a node with a smaller CPU quota, an app's start and its health checks get proportionally more time."""
 
+WORKERS_EVERY_S = 2.0
+"""The interval at which the log of a starting run is searched for crashed workers."""
+
 
 def slowdown(cpus: float | None) -> float:
     """Return the factor for an app's time limits on a node with this CPU quota: 5 for a tenth of a CPU."""
@@ -121,7 +124,7 @@ class RunMonitor:
         self._has_command = plan.container is not None and bool(plan.container.health_command)
         self._idle = IdleTimer()
         self._stuck_on = ""  # the problem that the app had while it was idle without checks
-        self._watched_at = self._began
+        self._watched_at = self._workers_due = self._began
         self._health, self._reason = ReplicaHealth.STARTING, ""
         self._kills = ""
         self.healthy_since: float | None = None
@@ -243,6 +246,10 @@ class RunMonitor:
         age_s, stuck_on, self._stuck_on = trio.current_time() - self._began, self._stuck_on, ""
         if failure is None or age_s < INSPECT_AFTER_S:
             return failure.text if failure else None
+        if (cause := await self._inspect_workers()) is not None:
+            self._starts.condemn(cause.text, is_crash_loop=True)
+            self._report(ReplicaHealth.STARTING, cause.text)
+            return cause.text
         if failure.refused and FRONT_PROGRAM in self._plan.command:  # neither server's own port is to be served
             return "waiting for the front end and the API to listen on their ports"
         if failure.refused and (cause := await self._inspect_ports()) is not None:
@@ -263,6 +270,15 @@ class RunMonitor:
         is_likely = cause.certain or idle_s >= HINT_AFTER_IDLE_S or age_s >= HINT_AFTER_S
         return cause.text if is_likely else failure.text
 
+    async def _inspect_workers(self) -> Cause | None:
+        now = trio.current_time()
+        if self._log is None or now < self._workers_due:
+            return None
+        cause = await trio.to_thread.run_sync(evidence.diagnose_workers, self._log)
+        if cause is None:
+            self._workers_due = now + WORKERS_EVERY_S
+        return cause
+
     async def _inspect_ports(self) -> Cause | None:
         if self._discovery is None:
             return None
@@ -270,7 +286,7 @@ class RunMonitor:
 
     async def _diagnose(self, failure: Failure) -> Cause | None:
         if failure.is_front_page:
-            return explain_front_page(failure.text, failure.status)
+            return explain_front_page(failure.text, failure.status, has_volumes=bool(self._plan.volume_app))
         if not failure.refused:
             return explain_status(self._plan.health.path, failure.status, self._host)
         if isinstance(self._port, ContainerPort):

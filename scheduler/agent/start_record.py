@@ -35,10 +35,12 @@ class StartRecord:
 
     Args:
         fails_fast: Whether the manifest allows ending its rollout before the deadline.
+        has_volumes: The app is down while this replica starts, so repeated crashes count whatever the deadline.
     """
 
-    def __init__(self, *, fails_fast: bool) -> None:
+    def __init__(self, *, fails_fast: bool, has_volumes: bool = False) -> None:
         self._fails_fast = fails_fast
+        self._has_volumes = has_volumes
         self._crashes = 0
         self._previous = ""
         self._verdict = ""
@@ -57,16 +59,17 @@ class StartRecord:
         if not at_start:
             return
         self._crashes = self._crashes + 1 if cause.crash else 0
-        if cause.certain or (self._crashes >= CRASHES_MAX and cause.explained):
-            self.condemn(cause.text)
-        elif self._crashes >= CRASHES_MAX:
-            self.condemn(f"crashed {self._crashes} times in a row: {cause.text}")
+        is_crash_loop = self._crashes >= CRASHES_MAX
+        if cause.certain or (is_crash_loop and cause.explained):
+            self.condemn(cause.text, is_crash_loop=is_crash_loop)
+        elif is_crash_loop:
+            self.condemn(f"crashed {self._crashes} times in a row: {cause.text}", is_crash_loop=True)
         else:
             self._verdict = ""
 
-    def condemn(self, text: str) -> None:
+    def condemn(self, text: str, *, is_crash_loop: bool = False) -> None:
         """Conclude that the release cannot start."""
-        if self._fails_fast:
+        if self._fails_fast or (is_crash_loop and self._has_volumes):
             self._verdict = CANNOT_START + text
 
     def starting(self, stage: str) -> str:

@@ -242,11 +242,14 @@ def early_failure(view: ClusterView, wish: PlacementRequest, replicas: Sequence[
     same kind is enough.
     """
     app = view.apps[wish.app]
-    if app.state is not ReleaseState.ROLLING or not wish.manifest.fails_fast or not wanted(app, wish.manifest):
+    if app.state is not ReleaseState.ROLLING or not wanted(app, wish.manifest):
+        return ""
+    is_down_meanwhile = bool(wish.manifest.volume_app and app.previous_stable)
+    if not wish.manifest.fails_fast and not is_down_meanwhile:
         return ""
     current = [replica for replica in replicas if replica.current]
     if not current:
-        return _never_placeable(view, wish)
+        return _never_placeable(view, wish) if wish.manifest.fails_fast else ""
     if _healthy_current(current):
         return ""
     seen = [each.assignment for each in current if each.condition not in (Condition.GONE, Condition.UNSEEN)]

@@ -76,6 +76,14 @@ def require_mounts(services: AppComponents, draft: Draft) -> None:
         mounts.require_mounts(current_view(services), draft.manifest)
 
 
+def stop_notices(services: AppComponents, draft: Draft) -> list[str]:
+    """Say in a preview that a running app is down while the release starts, if it has volumes."""
+    name, state = draft.manifest.name, services.ledger.state
+    if not draft.manifest.volume_app or not any(each.app == name for each in state.assignments.values()):
+        return []
+    return [f"{name} stops for this release and is down until that has started, because a volume has one writer"]
+
+
 def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     """Say what a release would do to the app's existing volumes, and which data it would begin to share."""
     notices = sharing_notices(services.ledger.state, draft.manifest)

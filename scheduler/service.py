@@ -54,6 +54,7 @@ from scheduler.shared_databases import check_binding, check_direct, check_remova
 if TYPE_CHECKING:
     from scheduler.bundles.mirror import SourceMirror
     from scheduler.manifest.drafts import Draft
+    from scheduler.planning.rollbacks import Restored, Return
     from scheduler.shares.choice import Shares
 
 FIVE = 5
@@ -323,39 +324,29 @@ class Scheduler:
         except MissingError as error:  # asked of the ledger: this node's copy may not know the app yet
             raise _no_app(app) from error
 
-    def check_rollback(self, app: str, target: int) -> Manifest:
-        """Refuse a release that cannot become current again, and otherwise return its manifest."""
-        if (app, target) not in self._ledger.state.releases:
-            raise MissingError(
-                f"release {target} of app {app} not found",
-                hint=f"run `freecloud apps releases {app}` to see its releases",
-            )
-        manifest = decode_manifest(self._ledger.state.releases[app, target].manifest)
-        if manifest.release_command and target not in self._ledger.state.runs.of(app).released:
-            raise RefusedError(
-                f"cannot roll back {app} to release {target}",
-                why="its release command did not succeed",
-                hint="deploy that version again",
-                code="app.unreleased",
-            )
-        check_shared_database(self._ledger.state, manifest)
-        check_binding(self._ledger.state, manifest)
-        self._check_not_moving(manifest)
-        return manifest
+    def check_rollback(self, app: str, to: int | None, restored: Restored | None = None) -> Return:
+        """Refuse a release that cannot become current again, and otherwise return it with what stays in force."""
+        from scheduler.planning.rollbacks import check_return, choose_release, plan_return
 
-    async def rollback(self, app: str, to: int | None, *, is_final: bool = False, deadline: float) -> int:
+        state, known = self._ledger.state, self._app(app)
+        target, volumes = choose_release(known, to, state.releases), state.volumes.apps.get(app)
+        planned = plan_return(known, target, state.releases, state.assignments.values(), volumes, restored)
+        check_return(state, planned)
+        self._check_not_moving(planned.manifest)
+        return planned
+
+    async def rollback(
+        self, app: str, to: int | None, *, restored: Restored | None = None, is_final: bool = False, deadline: float
+    ) -> int:
         """Make an earlier release current again; the last stable one if none is named. Returns its number.
 
         Args:
             is_final: Keep that release even if it fails, because the present one must not run again.
         """
-        known = self._app(app)
-        target = known.previous_stable if to is None else to
-        if target == known.current:
-            raise RefusedError(f"app {app} is already running release {target}", code="app.current")
-        if target == 0:
-            raise MissingError(f"app {app} has no earlier stable release", hint="choose a release with --to RELEASE")
-        manifest = self.check_rollback(app, target)
+        known, planned = self._app(app), self.check_rollback(app, to, restored)
+        target, manifest = planned.release.number, planned.manifest
+        for entry in planned.amendments():
+            await self._ledger.propose(entry, deadline=deadline)
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         stable = target if is_final else stable
         wished = replace(

@@ -127,7 +127,11 @@ def list_releases(options: argparse.Namespace) -> int:
         return 0
     rows = []
     for release in answer["releases"]:
-        number = f"{release['release']}{' (current)' * release['current']}"
+        number = str(release["release"])
+        if release["current"]:
+            number += " (current)"
+        if mark := release.get("mark"):
+            number += f" ({mark.replace('-', ' ')})"
         first, *rest = *filter(None, [described(release)]), *_changes(release), *_images(release)
         made = [release["created_at"], release["made_by"], release.get("deployed_by", "-")]
         rows.append([number, *made, commit_of(release) or "-", first])

@@ -36,15 +36,11 @@ if TYPE_CHECKING:
         LogLine,
         PublishedApp,
         RestartLine,
-        RolledBack,
         Run,
         Runs,
         Scaled,
     )
     from daemon.documents.ingress import LoggedRequest, RequestLine
-
-ROLLBACK_TIMEOUT_S = 180.0
-"""The node may first spend two minutes on a snapshot of the volumes."""
 
 STOP_TIMEOUT_S = 60.0
 
@@ -79,6 +75,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         place, "rollback", "roll back to an earlier release", rollback_app, "freecloud apps rollback web --to 3"
     )
     back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
+    secrets = back.add_mutually_exclusive_group()
+    summary = "give the app's own secrets the values that this release last ran with"
+    secrets.add_argument("--restore-secrets", action="store_true", help=summary)
+    secrets.add_argument("--keep-secrets", action="store_true", help="keep their present values without asking")
+    back.add_argument("--plan", action="store_true", help="show what would change and what stays, and change nothing")
     _named(place, "restart", "replace an app's replicas one by one", restart_app, "freecloud apps restart web")
     _named(place, "runs", "list recent release commands and cron runs", list_runs, "freecloud apps runs web")
     summary = "stop an app, and delete its releases and domains; its data stays"
@@ -300,16 +301,9 @@ def scale_app(options: argparse.Namespace) -> int:
 
 
 def rollback_app(options: argparse.Namespace) -> int:
-    path = f"/v1/apps/{segment(options.app)}/rollback"
-    answer: RolledBack = client_of(options).post(path, {"to": options.to}, timeout=ROLLBACK_TIMEOUT_S)
-    for change in () if options.json else answer["changes"]:
-        output.note(f"  {change['text']}", as_is=True)
-    if "snapshot" in answer and not options.json:
-        output.note(f"the volumes are not rolled back; snapshot {answer['snapshot']} holds them as they are now")
-    for warning in () if options.json else answer.get("warnings", ()):
-        output.warn(warning)
-    doing = "is stopped, and will start with" if answer.get("stopped") else "is rolling back to"
-    return _done(options, answer, f"{answer['name']} {doing} release {answer['release']}")
+    from cli.commands.app_rollback import roll_back
+
+    return roll_back(options)
 
 
 def logs_app(options: argparse.Namespace) -> int:
@@ -347,7 +341,7 @@ def _request_text(request: LoggedRequest) -> str:
     return f"{asked} {answered} {request['replica'] or '-'}" + f" {request['end']}" * (request["end"] != "served")
 
 
-def _done(options: argparse.Namespace, answer: Scaled | RolledBack | AppStopped, text: str) -> int:
+def _done(options: argparse.Namespace, answer: Scaled | AppStopped, text: str) -> int:
     if options.json:
         output.result(answer)
     else:

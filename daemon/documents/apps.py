@@ -186,10 +186,14 @@ class SettingsPlan(TypedDict):
     detached: NotRequired[list[str]]  # Data that would be left behind, one sentence each; it needs `detach_data`
 
 
+ReleaseMark = Literal["failed", "rolled-back", "last-working"]
+
+
 class ReleaseDetails(Release):
     """A release with its origin and its changes."""
 
     current: bool  # Whether it is the app's current release
+    mark: NotRequired[ReleaseMark]  # Its rollout failed, a rollback left it, or it was stable before the current one
     made_by: Literal["deploy", "set"]  # set: by `apps set` or `apps unset`, from the stored source
     deployed_by: NotRequired[str]  # Who made it, such as `token 'ci'`; absent in a release from before 0.3.0
     commit: str | None  # Git commit of the source; null if unknown
@@ -470,14 +474,16 @@ class AppStopped(TypedDict):
 
 
 class RolledBack(TypedDict):
-    """The result of starting a rollback."""
+    """The result of starting a rollback, or its preview."""
 
     name: str  # App name
     release: int  # Release that the app rolls back to
     changes: list[SettingChange]  # Settings that change
+    kept: NotRequired[list[str]]  # Keys of the settings that stay in force, to keep access closed and data attached
+    secrets: NotRequired[list[str]]  # Its own secrets that differ from when that release last ran, by name
     stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
     snapshot: NotRequired[int]  # Snapshot of its volumes that was taken first; absent if none was
-    warnings: NotRequired[list[str]]  # Problems with its volumes, and a pause of following; absent if there are none
+    warnings: NotRequired[list[str]]  # What stays as it is, and other things to know; absent if there are none
 
 
 class RestartLine(TypedDict):

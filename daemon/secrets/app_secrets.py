@@ -16,10 +16,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
-from consensus.ledger.records import ReleaseState
+from consensus.ledger.records import Release, ReleaseState
 from daemon.base.clock import wall_ms
+from daemon.secrets import earlier_values
+from daemon.secrets.earlier_values import EARLIER_SECRETS, EarlierValue, ReleaseId
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudError, MissingError
+from mesh.errors import ConflictError, DamagedError, ExhaustedError, FailedError, FreecloudError, MissingError
 from scheduler.manifest.app_secrets import APP_SECRETS, batch_name, batch_numbers
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import serving_release
@@ -32,6 +34,9 @@ BYTES_MAX = 60 * 1024
 """Of one app's record. With the cipher's overhead, it stays below the ledger's limit for one secret."""
 
 ATTEMPTS = 8
+
+SECRETS_FOR_HISTORY_MAX = 900
+"""A mesh with this many secrets starts no further record of earlier values, which leaves room for others."""
 
 BY_USER, FROM_COMPOSE, REMOVED = 0, 1, 2
 """The origins of a variable. The first is not stored."""
@@ -75,6 +80,8 @@ async def remove_app_secrets(ledger: Ledger, app: str, *, deadline: float) -> No
         await ledger.read_barrier(deadline=deadline)
         for number in _stored(ledger, app):
             await _delete(ledger, _record_name(app, number), deadline)
+        if EARLIER_SECRETS + app in ledger.state.secrets:
+            await _delete(ledger, EARLIER_SECRETS + app, deadline)
     except FreecloudError as error:
         what = f"{app} was removed, but its secrets may still be stored"
         raise FailedError(what, why=str(error), hint=f"see `freecloud secrets list --app {app}`") from error
@@ -112,6 +119,15 @@ class AppSecrets:
         active, newest = _values(self._active(app, records)), records[max(records)]
         wanted = _values(newest)
         return sorted(name for name in newest if active.get(name) != wanted.get(name))
+
+    def earlier(self, release: Release) -> dict[str, str | None]:
+        """Return the values that a release last ran with, where they differ from those that it would get now."""
+        app, records = release.app, self._records(release.app)
+        now = _values(self._active(app, records))
+        history = self._history(app)
+        if self._stable_batch(app) in records.keys() - {MAIN} and release.number != self._serving(app):
+            history = self._with_replaced(app, history, records, now)  # its promotion is still to come
+        return earlier_values.differences(history, _id_of(release), now)
 
     def compose_values(self, app: str) -> dict[str, str]:
         """Return the values that the app's stable release has from a compose file."""
@@ -180,6 +196,35 @@ class AppSecrets:
         await self._change(app, restored, deadline)
         pending = {name: newer[name] for name in earlier if name in newer}
         await self.stage(app, pending, removed=values.keys() - newer.keys(), deadline=deadline)
+
+    async def restore(self, app: str, earlier: Mapping[str, str | None], *, deadline: float) -> None:
+        """Give every release these values, and remove the secrets that have None. Pending values stay pending."""
+
+        def restored(records: Records) -> Records:
+            main = dict(records[MAIN])
+            for name, value in earlier.items():
+                if value is None:
+                    main.pop(name, None)
+                else:
+                    main[name] = Variable(value, wall_ms(), main[name].origin if name in main else BY_USER)
+            return records | {MAIN: main}
+
+        await self._change(app, restored, deadline)
+
+    async def note_last_start(self, app: str, *, deadline: float) -> None:
+        """Before the stable release is left, forget the values that it had before its replicas last started."""
+        state = self._ledger.state
+        if (
+            EARLIER_SECRETS + app not in state.secrets
+            or (release := state.releases.get((app, self._serving(app)))) is None
+        ):
+            return
+        own = [each for each in state.assignments.values() if (each.app, each.release) == (app, release.number)]
+        if own:
+            started_ms = min(each.created_ms for each in own)
+            await self._change_history(
+                app, lambda history: earlier_values.after_start(history, _id_of(release), started_ms), deadline
+            )
 
     async def stage_compose(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
         """Give the app's next release these values in place of all earlier ones from a compose file."""
@@ -256,6 +301,55 @@ class AppSecrets:
         texts = {number: self._sealed.plain(_record_name(app, number)) for number in _stored(self._ledger, app)}
         return {MAIN: {}} | {number: _decode(text.decode()) for number, text in texts.items()}
 
+    def _serving(self, app: str) -> int:
+        known = self._ledger.state.apps.get(app)
+        return 0 if known is None else serving_release(known)
+
+    def _release_ids(self, app: str) -> list[ReleaseId]:
+        return [_id_of(each) for each in self._ledger.state.releases.values() if each.app == app]
+
+    def _history(self, app: str) -> list[EarlierValue]:
+        if EARLIER_SECRETS + app not in self._ledger.state.secrets:
+            return []
+        try:
+            return earlier_values.decode_history(self._sealed.plain(EARLIER_SECRETS + app))
+        except DamagedError:  # it must block neither a rollback nor a new value
+            return []
+
+    def _with_replaced(
+        self, app: str, history: list[EarlierValue], before: Records, after: Mapping[str, str]
+    ) -> list[EarlierValue]:
+        """Add the values that leave the main record, for the releases that did not have their own in a batch."""
+        old, batches = _values(before[MAIN]), self._listed_batches(app)
+        for name in sorted(old.keys() | after.keys()):
+            if old.get(name) != after.get(name):
+                with_own = {number for number, batch in batches.items() if name in before.get(batch, {})}
+                users = [each for each in self._release_ids(app) if each[0] not in with_own]
+                history = earlier_values.with_replaced(history, {name: old.get(name)}, users, wall_ms())
+        return history
+
+    async def _change_history(
+        self, app: str, change: Callable[[list[EarlierValue]], list[EarlierValue]], deadline: float
+    ) -> None:
+        name, ledger = EARLIER_SECRETS + app, self._ledger
+        for _ in range(ATTEMPTS):
+            stored, before = ledger.state.secrets.get(name), self._history(app)
+            after = earlier_values.only_for(change(before), self._release_ids(app))
+            is_full = stored is None and len(ledger.state.secrets) >= SECRETS_FOR_HISTORY_MAX
+            if after == before or is_full:
+                return
+            record = self._sealed.seal(name, earlier_values.encode_history(after))
+            try:
+                committed = await ledger.propose(
+                    PutSecret(record, stored.mark if stored else NO_SECRET), deadline=deadline
+                )
+            except ConflictError:
+                await ledger.read_barrier(deadline=deadline)
+                continue
+            await ledger.wait_index(committed.index, deadline=deadline)
+            return
+        raise ConflictError(f"cannot change the secrets of {app}", why="other clients keep changing them")
+
     def _active(self, app: str, records: Records) -> Variables:
         return records[MAIN] | records.get(self._stable_batch(app), {})
 
@@ -296,6 +390,8 @@ class AppSecrets:
         marks = {number: ledger.state.secrets[_record_name(app, number)].mark for number in _stored(ledger, app)}
         for variables in after.values():
             _encode(app, after[MAIN] | variables)  # a promotion must fit too
+        if (new := _values(after[MAIN])) != _values(before[MAIN]):
+            await self._change_history(app, lambda history: self._with_replaced(app, history, before, new), deadline)
         has_values = any(after.values())
         for number in dict.fromkeys([*marks, MAIN, *after]):
             if number in after and (after[number] != before[number] if number in marks else has_values):
@@ -310,6 +406,10 @@ class AppSecrets:
             if not is_needed:
                 await _delete(ledger, _record_name(app, number), deadline)
         return True
+
+
+def _id_of(release: Release) -> ReleaseId:
+    return release.number, release.created_ms
 
 
 def _record_name(app: str, number: int) -> str:

@@ -96,6 +96,7 @@ from daemon.monitoring.events.replica_events import shortage_warnings, watch_rep
 from daemon.monitoring.export.messages import RECORD as DESTINATIONS
 from daemon.providers.keeper import RESTORED_LOGIN
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
+from daemon.secrets.earlier_values import EARLIER_SECRETS
 from daemon.secrets.registry_logins import PREFIX as REGISTRY_LOGIN
 from daemon.sql.sql_salt import NAME as SQL_SALT
 from query.catalog.definitions import INSTANCE_SECRET
@@ -238,7 +239,7 @@ FEATURES = (
     Feature(
         "secrets",
         secrets.OPERATIONS,
-        secret_kinds={APP_SECRETS: Treatment.BEFORE_APPS},
+        secret_kinds={APP_SECRETS: Treatment.BEFORE_APPS, EARLIER_SECRETS: Treatment.BEFORE_APPS},
         backup="daemon.backup.rules.secrets",
     ),
     Feature("registries", registries.OPERATIONS, secret_kinds={REGISTRY_LOGIN: Treatment.BEFORE_APPS}),

@@ -273,6 +273,7 @@ class Origin:
     front_page: str = added(30, "")  # a URL that worked before this release; its rollout needs it to work too
     accepted_at: int = added(30, 0)  # the Raft index at which its deploy was accepted; 0 for a change of settings
     deployed_by: str = added(30, "")  # the caller, as the audit log names it
+    has_failed: bool = added(31, False)  # its last rollout has failed; the leader sets this
 
 
 @dataclass(frozen=True, slots=True)

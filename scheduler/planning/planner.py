@@ -6,11 +6,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger_entries import SetApp
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import ReleaseState
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.planning.cluster_view import look
-from scheduler.planning.model import LeaderObservations, Plan
+from scheduler.planning.model import ClusterView, LeaderObservations, Plan
 from scheduler.planning.one_offs import observe_runs
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.timers import observe
@@ -59,9 +61,19 @@ class TermPlanner:
         self._seen = observe_runs(self._seen, observe(self._seen, view), view)
         view = replace(view, seen=self._seen, wall_ms=wall_ms)
         plan = reconcile(view)
+        if any(isinstance(entry, SetApp) and _needs_amendments(view, entry) for entry in plan.entries):
+            from scheduler.planning.rollbacks import with_amendments
+
+            plan = with_amendments(view, plan)
         has_part_time = any(member.is_part_time for member in view.members.values())
         if self._rebalancer is None and len(view.assignments) > (0 if has_part_time else 1):
             from scheduler.planning.rebalancing import Rebalancer
 
             self._rebalancer = Rebalancer(self._rebalance_after_s)
         return plan if self._rebalancer is None else self._rebalancer.extend(view, plan)
+
+
+def _needs_amendments(view: ClusterView, verdict: SetApp) -> bool:
+    """Check whether a release fails now, or has failed before. Others do not load the code of rollbacks."""
+    manifest = view.manifest_of(verdict.app.name, verdict.expected_current)
+    return verdict.app.state is ReleaseState.FAILED or (manifest is not None and manifest.origin.has_failed)

@@ -336,7 +336,7 @@ def test_an_app_that_changes_its_database_is_told_where_its_data_stays(
     moved = first.run("deploy", "--manifest", str(manifest), "--detach-data")
     assert (moved.status, "its data stays in trial" in moved.out + moved.err) == (0, True), moved.err
     assert first.run("db", "detach", "trial").status == 0
-    assert "cannot use the engine trial: it was detached" in first.run("apps", "rollback", "guestbook").err
+    assert "database stays in force as true" in first.run("apps", "rollback", "guestbook").err
     first.client.delete("/v1/apps/guestbook")
 
 

@@ -448,7 +448,9 @@ def test_a_token_cannot_get_back_access_through_a_rollback(node, server):
     assert as_token("apps", "set", "kept", "build=false").status == 0
     assert "release 2" in as_token("apps", "start", "kept").err
     assert node.client.get("/v1/apps/kept")["release"] == 2
-    for words in (("deploy", new.url), ("apps", "set", "kept", "env.A=1")):
+    assert as_token("apps", "set", "kept", "env.A=1").status == 0
+    assert "domains" not in [each["key"] for each in node.client.get("/v1/apps/kept")["settings"]]
+    for words in (("deploy", new.url), ("apps", "set", "kept", "domains=kept.test")):
         assert "would give kept the domain kept.test" in as_token(*words).err
 
 

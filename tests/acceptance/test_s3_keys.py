@@ -177,8 +177,10 @@ def test_an_apps_key_follows_its_releases_and_can_be_replaced(mesh: Cluster, tmp
     succeeds(second.run("deploy", "--manifest", write_app(tmp_path, "blog", bucket="blog-two"), "--detach-data"))
     wait_until("the new release serves", lambda: ask(first, "blog", "/environment/")["BUCKET_NAME"] == "blog-two")
     succeeds(first.run("apps", "rollback", "blog"))
-    wait_until("the first key is back", lambda: key_of(first, "blog") == old)
     wait_until("the rollback is done", lambda: first.client.get("/v1/apps/blog")["state"] == "stable")
+    assert ask(first, "blog", "/environment/")["BUCKET_NAME"] == "blog-two"
+    succeeds(first.run("deploy", "--manifest", write_app(tmp_path, "blog", bucket="blog-one"), "--detach-data"))
+    wait_until("the first key is back", lambda: key_of(first, "blog") == old)
 
     assert "freecloud apps restart blog" in succeeds(first.run("storage", "keys", "rm", old["access_key_id"]))
     assert refusal(s3_client(first, old).list_objects_v2, Bucket="blog-one") == "InvalidAccessKeyId"

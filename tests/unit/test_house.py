@@ -73,6 +73,8 @@ MACHINES = (
     "scheduler/planning/planner.py",
     "scheduler/agent/replica_plan.py",
     "scheduler/planning/rollout.py",
+    "scheduler/planning/rollbacks.py",
+    "scheduler/manifest/rollbacks.py",
     "scheduler/planning/scores.py",
     "scheduler/planning/timers.py",
     "scheduler/ingress/balance.py",

@@ -58,7 +58,7 @@ PLAN = schema(
     secrets="object",
 )
 SCALE = schema(("replicas",), replicas="integer")
-ROLLBACK = schema((), to="integer")
+ROLLBACK = schema((), to="integer", restore_secrets="boolean", dry_run="boolean")
 
 
 async def list_apps(call: Call) -> Apps:
@@ -159,10 +159,12 @@ async def scale_app(call: Call) -> Scaled:
 
 
 async def rollback_app(call: Call) -> RolledBack:
-    from daemon.deploys.rollbacks import roll_back_app
+    from daemon.deploys.rollbacks import RollbackRequest, roll_back_app
 
     wanted = await json_of(call, ROLLBACK)
-    return await roll_back_app(call.services, call.principal, call.path("name"), wanted.get("to"))
+    restore_secrets, dry_run = bool(wanted.get("restore_secrets")), bool(wanted.get("dry_run"))
+    request = RollbackRequest(call.path("name"), wanted.get("to"), restore_secrets, dry_run)
+    return await roll_back_app(call.services, call.principal, request)
 
 
 async def stop_app(call: Call) -> AppStopped:

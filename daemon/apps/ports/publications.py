@@ -57,7 +57,9 @@ def publications(state: LedgerState, app: str = "") -> dict[int, Publication]:
             continue
         releases = (state.releases.get((name, number)) for number in live_releases(state.apps[name]))
         manifests = [decode_manifest(release.manifest) for release in releases if release is not None]
-        listing = next(manifest for manifest in manifests if port in published(manifest))
+        listing = next((manifest for manifest in manifests if port in published(manifest)), None)
+        if listing is None:  # a rollback has left it closed
+            continue
         inner, host, container = published(listing)[port], host_of(listing, port), listing.container
         if name in guarded and not is_udp(port) and inner in (each.network.port for each in manifests):
             continue

@@ -20,6 +20,7 @@ from daemon.deploys.steps.releases import FETCH_S, release_one_app
 from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.views.rollbacks import kept_warnings
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
@@ -28,6 +29,8 @@ from mesh.rpc.failures import sole_error
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.rollbacks import with_access_of, with_stored
+from scheduler.planning.rollbacks import Restored, with_data_of
 
 SUCCESSES = ("healthy", "stopped")
 
@@ -156,13 +159,15 @@ class Following:
         return is_new and app not in self._record.adopted
 
     async def _create_release(self, app: str, file: AppYaml, emit: Emit[DeployLine]) -> None:
-        services, bundle = self._services, self._release.bundle
+        services, state, bundle = self._services, self._services.ledger.state, self._release.bundle
 
         async def make_draft() -> Draft:
             await services.ledger.read_barrier(deadline=change_deadline(services))
             if not self._is_current() or not self._may_change(app):
                 raise ConflictError(f"{app} or {self._release.app} was changed or removed meanwhile")
-            return await checked_draft(services, self._manifest, app, file, self._edits.get(app, {}))
+            draft = await checked_draft(services, self._manifest, app, file, self._edits.get(app, {}))
+            is_rollback = self._record == Unfinished() and self._release != releases_of(state, self._release.app)[0]
+            return _keeping_data(draft) if is_rollback else draft
 
         with services.bundles.holding(bundle):
             await services.scheduler.fetch_source(bundle, deadline=deadline_in(FETCH_S))
@@ -192,17 +197,18 @@ class Following:
         """Return the main app, its secrets and the processes that have followed it to the state before the deploy."""
         services, main, before = self._services, self._release.app, self._record.before
         try:
-            services.scheduler.check_rollback(main, before)
+            planned = services.scheduler.check_rollback(main, before)
         except FreecloudError as error:
             self._result.warnings.append(f"{main} cannot return to release {before}: {error}")
             await delete_unfinished(services, main)
             return
         deadline = change_deadline(services)
         await app_secrets_of(services).make_pending(main, self._record.secrets, deadline=deadline)
-        await reopen_database(services, main, before, deadline=deadline)
+        await reopen_database(services, planned.manifest, deadline=deadline)
         await services.scheduler.rollback(main, before, is_final=True, deadline=change_deadline(services))
         await write_unfinished(services, main, Unfinished())
         self._result.is_undone = True
+        self._result.warnings += kept_warnings(planned)
         for name in process_apps(services.ledger.state, main):
             state, deadline = services.ledger.state, change_deadline(services)
             app = state.apps[name]
@@ -213,6 +219,15 @@ class Following:
                 app.current,
             ):
                 await services.scheduler.rollback(name, app.previous_stable, is_final=True, deadline=deadline)
+
+
+def _keeping_data(draft: Draft) -> Draft:
+    """Let a process follow the rollback of its main app with the access rules and the data that it has now."""
+    if draft.base is None:
+        return draft
+    current = decode_manifest(draft.base.manifest)
+    kept = with_data_of(with_access_of(draft.manifest, current), current, Restored())
+    return replace(draft, manifest=with_stored(draft.manifest, kept))
 
 
 async def finish_release(services: AppComponents, main: str) -> None:

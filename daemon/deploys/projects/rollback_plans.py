@@ -8,6 +8,7 @@ from dataclasses import replace
 from consensus.ledger.features.volume_records import AppVolumes
 from consensus.ledger.features.volume_retention import outlasts
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose
 from daemon.apps.projects.databases import outside_users
 from daemon.apps.projects.members import members_of
@@ -20,13 +21,13 @@ from daemon.deploys.projects.checkpoints import read_checkpoints
 from daemon.deploys.removal import describe_removal
 from daemon.deploys.steps.images import check_rollback
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.views.rollbacks import kept_warnings, secret_warnings
 from daemon.documents.projects import ProjectCheckpoint, ProjectRollback, RestoredVolumes, RolledBackService
 from daemon.secrets.app_secrets import BY_USER
 from mesh.errors import MissingError
-from mesh.port_keys import show_port
 from scheduler.manifest.manifest import Manifest, decode_manifest
-from scheduler.manifest.published import published
 from scheduler.manifest.settings import changes_between
+from scheduler.planning.rollbacks import Restored, Return
 from scheduler.shared_databases import database_name, databases_in_use
 
 SNAPSHOTS_MEANWHILE, MEANWHILE_MS = 2, 3600 * 1000
@@ -54,10 +55,6 @@ async def plan_rollback(
     if members.keys().isdisjoint(target.apps):
         raise MissingError(f"cannot roll back {project}", why=f"no app of checkpoint {target.number} is left")
     for app, manifest in members.items():
-        if app in target.apps:
-            await _add_return(services, plan, app, target.apps[app])
-        else:
-            _add_removal(services, plan, app)
         if not keep_data and database_name(state, manifest) not in ("", *state.postgres.databases):
             plan["warnings"].append(f"the SQL database of {app} is in no volume, and keeps its present data")
         for folder in () if keep_data else (each for each in manifest.folders if not each.read_only):
@@ -70,6 +67,11 @@ async def plan_rollback(
             _add_restore(services, plan, record, target)
     if not keep_data:
         add_databases(state, plan, target, members, wall_ms())
+    for app in members:
+        if app in target.apps:
+            await _add_return(services, plan, app, target.apps[app])
+        else:
+            _add_removal(services, plan, app)
     return target, plan
 
 
@@ -92,40 +94,43 @@ async def _add_return(services: AppComponents, plan: ProjectRollback, app: str, 
     if release is None or release.created_ms != saved.created_ms:
         what, why = f"cannot roll back {plan['name']}", f"release {saved.release} of {app} is no longer stored"
         raise MissingError(what, why=why, hint="choose a later checkpoint with --to")
+    before = services.scheduler.manifest_of(app)
+    planned = Return(release, before, [])
     if current != saved.release:
-        services.scheduler.check_rollback(app, saved.release)
+        planned = services.scheduler.check_rollback(app, saved.release, restored_data(state, plan, release))
         await check_rollback(services, release)
     if saved.variables is None:
         plan["warnings"].append(f"the variables of {app} were not saved, so it keeps the present ones")
-    before, after = services.scheduler.manifest_of(app), decode_manifest(release.manifest)
-    plan["warnings"] += reopened(before, after)
+    plan["warnings"] += [f"{app}: {text}" for text in kept_warnings(planned)]
+    variables = {*(saved.variables or ()), *app_secrets_of(services).compose_values(app)}
+    warnings = secret_warnings(services, planned, restored=variables)
+    plan["warnings"] += [f"{app}: {text}" for text in warnings]
+    plan["losses"] += _replaced_data(state, before, planned.manifest)
+    changes = changes_between(before, replace(planned.manifest, replicas_set=False), None)
     plan["services"].append(
         {
             "app": app,
             "action": "keep" if current == saved.release else "roll-back",
             "release": current,
             "to": saved.release,
-            "changes": [str(each) for each in changes_between(before, replace(after, replicas_set=False), None)],
+            "changes": [str(each) for each in changes],
         }
     )
 
 
-def reopened(before: Manifest, after: Manifest) -> list[str]:
-    """Warn about each way in that an app's earlier release has, and its present one lacks."""
-    app, warnings = after.name, []
-    if after.public and not before.public:
-        cure = f"`freecloud apps set {app} public=false` makes it private"
-        warnings.append(f"{app} becomes public again, so anyone can reach it; {cure}")
-    if domains := [name for name in after.domains if name not in before.domains]:
-        warnings.append(f"{app} is served to anyone at {', '.join(domains)} again")
-    if ports := sorted(_open_ports(after) - _open_ports(before)):
-        warnings.append(f"{app} is published to other machines again, on port {', '.join(map(show_port, ports))}")
-    return warnings
+def restored_data(state: LedgerState, plan: ProjectRollback, release: Release) -> Restored:
+    """Find out which of an earlier release's data the plan restores."""
+    manifest = decode_manifest(release.manifest)
+    has_volumes = any(each["app"] == manifest.volume_app for each in plan["volumes"])
+    return Restored(volumes=has_volumes, database=database_name(state, manifest) in plan["databases"])
 
 
-def _open_ports(manifest: Manifest) -> set[int]:
-    local = manifest.container.loopback_ports if manifest.container else ()
-    return {port for port in published(manifest) if port not in local}
+def _replaced_data(state: LedgerState, before: Manifest, after: Manifest) -> list[str]:
+    """Name the newer volumes and the newer database whose places the restored ones take."""
+    names = [f"the volume {before.volume_app}/{name}" for name in sorted(before.volume_names - after.volume_names)]
+    if database_name(state, before) not in ("", database_name(state, after)):
+        names.append(f"the database {database_name(state, before)}")
+    return [f"{before.name} returns to its earlier data, and no longer uses {name}" for name in names]
 
 
 def _add_removal(services: AppComponents, plan: ProjectRollback, app: str) -> None:

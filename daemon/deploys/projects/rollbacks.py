@@ -25,7 +25,7 @@ from daemon.deploys.projects.checkpoints import (
     store_checkpoint,
 )
 from daemon.deploys.projects.reports import ProjectReport
-from daemon.deploys.projects.rollback_plans import plan_rollback
+from daemon.deploys.projects.rollback_plans import plan_rollback, restored_data
 from daemon.deploys.projects.switching import each_after
 from daemon.deploys.removal import remove_app
 from daemon.deploys.steps.resources import reopen_database
@@ -145,7 +145,7 @@ class _Rollback:
             elif step["action"] == "stop":
                 self._report.states[app] = "stopped", ""
             else:
-                await self._return(app, target.apps[app])
+                await self._return(app, target.apps[app], plan)
 
     async def _restore(self, volumes: RestoredVolumes) -> None:
         services, app, service = self._services, volumes["app"], self._report.service_of(volumes["app"])
@@ -163,14 +163,17 @@ class _Rollback:
             .produce(relay)
         )
 
-    async def _return(self, name: str, saved: SavedApp) -> None:
+    async def _return(self, name: str, saved: SavedApp, plan: ProjectRollback) -> None:
         """Give a stopped app its saved release, variables and number of replicas."""
         services, store = self._services, app_secrets_of(self._services)
         await store.promote(name, deadline=change_deadline(services))
         if services.ledger.state.apps[name].current != saved.release:
             await self._report.say(f"returning to release {saved.release}", self._report.service_of(name))
-            await reopen_database(services, name, saved.release, deadline=change_deadline(services))
-            await services.scheduler.rollback(name, saved.release, is_final=True, deadline=change_deadline(services))
+            state, deadline = services.ledger.state, change_deadline(services)
+            restored = restored_data(state, plan, state.releases[name, saved.release])
+            planned = services.scheduler.check_rollback(name, saved.release, restored)
+            await reopen_database(services, planned.manifest, deadline=deadline)
+            await services.scheduler.rollback(name, saved.release, restored=restored, is_final=True, deadline=deadline)
         if saved.variables is not None:
             await store.restore_compose(name, saved.variables, deadline=change_deadline(services))
         await services.ledger.read_barrier(deadline=change_deadline(services))

@@ -62,9 +62,8 @@ async def check_images(
             _refuse(services, principal, {f"the registry login for {name}" for name in wanted - given})
 
 
-async def check_return_to(services: AppComponents, principal: Principal, target: Release) -> None:
-    """Refuse a rollback to a release that has something which the owner has taken away since."""
-    manifest = decode_manifest(target.manifest)
+async def check_return_to(services: AppComponents, principal: Principal, target: Release, manifest: Manifest) -> None:
+    """Refuse a rollback to a release that, with this manifest, has something which the owner has taken away since."""
     check_access(services, principal, manifest)
     await check_images(services, principal, manifest, target.bundle, ())
     if has_left_repository(services, target):

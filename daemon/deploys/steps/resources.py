@@ -16,7 +16,7 @@ from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
 from scheduler.builds.lock_source import REFRESHED
-from scheduler.manifest.manifest import Manifest, Packages, decode_manifest
+from scheduler.manifest.manifest import Manifest, Packages
 from scheduler.shared_databases import engine_warnings
 
 WIDEST_PLATFORM = "linux-64"
@@ -41,6 +41,7 @@ async def open_resources(
         )
     secrets = app_secrets_of(services)
     await secrets.promote(name, deadline=deadline)
+    await secrets.note_last_start(name, deadline=deadline)
     if not manifest.untrusted and (pending := secrets.pending(name)):
         kept = secrets.read(name)
         if changed := [each for each in pending if each in kept]:
@@ -63,12 +64,10 @@ async def revoke_unused_databases(services: AppComponents, app: str) -> None:
         services.events.add("postgres.failed", f"cannot revoke the access of {app} to its former database: {error}")
 
 
-async def reopen_database(services: AppComponents, app: str, release: int | None, *, deadline: float) -> None:
-    """Before a rollback, give an app back its access to the managed database that the target names as its engine."""
-    state = services.ledger.state
-    target = state.releases.get((app, state.apps[app].previous_stable if release is None else release))
-    if target is not None and (engine := decode_manifest(target.manifest).engine) in state.postgres.databases:
-        await services.app_databases.open_engine(app, engine, services.instances, deadline=deadline)
+async def reopen_database(services: AppComponents, manifest: Manifest, *, deadline: float) -> None:
+    """Before a rollback to this manifest, give its app back its access to the managed database that is its engine."""
+    if manifest.engine in services.ledger.state.postgres.databases:
+        await services.app_databases.open_engine(manifest.name, manifest.engine, services.instances, deadline=deadline)
 
 
 async def lock_packages(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine], *, refresh: bool) -> str:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import trio
 
 from consensus.ledger.features.volume_records import AppVolumes, Reason
-from daemon.apps.volumes.mounts import check_sharing
-from daemon.apps.volumes.warnings import absence, current_view, is_up, release_notices, specs_of
+from daemon.apps.volumes.warnings import absence, current_view, is_up, specs_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.remote_errors import by_name
 from daemon.deploys.components import AppComponents
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
+from scheduler.manifest.manifest import Manifest
 
 RELEASE_SNAPSHOT_S = 120.0
 REQUIRED_SNAPSHOT_S = 3600.0
@@ -49,14 +49,10 @@ async def snapshot_before_release(services: AppComponents, app: str, *, is_requi
         return 0, f"continuing without a new snapshot of the volumes: {cause}"
 
 
-async def prepare_rollback(services: AppComponents, app: str, to: int | None) -> tuple[int, list[str]]:
-    """Take a snapshot before a rollback, unless that will be refused. Return its number or 0, and warnings."""
-    view = current_view(services)
-    known = view.apps.get(app)
-    target = 0 if known is None or to == known.current else known.previous_stable if to is None else to
-    if (manifest := view.manifest_of(app, target)) is None:
+async def snapshot_before_rollback(services: AppComponents, manifest: Manifest) -> tuple[int, list[str]]:
+    """Take a snapshot before a rollback to this manifest. Return its number or 0, and warnings."""
+    owner = manifest.volume_app or manifest.name
+    if not needs_snapshot(services, owner):
         return 0, []
-    check_sharing(view, manifest)
-    owner = manifest.volume_app or app
-    number, warning = await snapshot_before_release(services, owner) if needs_snapshot(services, owner) else (0, "")
-    return number, [*filter(None, [warning]), *release_notices(view, manifest)]
+    number, warning = await snapshot_before_release(services, owner)
+    return number, [warning] if warning else []

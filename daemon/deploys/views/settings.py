@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Release
+from consensus.ledger.records import App, Release, ReleaseState
 from daemon.base.clock import when
 from daemon.deploys.views.apps import commit_details, container_document
-from daemon.documents.apps import ReleaseDetails, Setting, SettingChange
+from daemon.documents.apps import ReleaseDetails, ReleaseMark, Setting, SettingChange
 from daemon.web.auth import Principal
-from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, decode_manifest
+from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, Origin, decode_manifest
 from scheduler.manifest.settings import VARIABLE, Change, changes_between, settings_of
 
 
@@ -51,10 +51,9 @@ def change_documents(
     return _documents(changes_between(decode_manifest(base.manifest), manifest, replicas), principal)
 
 
-def rollback_changes(current: Release, target: Release, principal: Principal) -> list[SettingChange]:
+def rollback_changes(current: Manifest, target: Manifest, principal: Principal) -> list[SettingChange]:
     """List the settings that a rollback changes. It keeps the number of replicas."""
-    after = replace(decode_manifest(target.manifest), replicas_set=False)
-    return _documents(changes_between(decode_manifest(current.manifest), after, None), principal)
+    return _documents(changes_between(current, replace(target, replicas_set=False), None), principal)
 
 
 def release_documents(state: LedgerState, name: str, principal: Principal) -> list[ReleaseDetails]:
@@ -82,6 +81,8 @@ def _release_document(state: LedgerState, release: Release, principal: Principal
         "source_changed": None if base is None else base.bundle != release.bundle,
         "changes": None if changes is None else _documents(changes, principal),
     }
+    if mark := _mark(state.apps[release.app], release.number, origin):
+        document["mark"] = mark
     if origin.deployed_by:
         document["deployed_by"] = origin.deployed_by
     if details := commit_details(manifest):
@@ -89,6 +90,17 @@ def _release_document(state: LedgerState, release: Release, principal: Principal
     if manifest.container is not None:
         document["container"] = container_document(manifest.container)
     return document
+
+
+def _mark(app: App, number: int, origin: Origin) -> ReleaseMark | None:
+    """Say how a release has fared. After a rollback, the app's fallback is the release that its owner has rejected."""
+    if number == app.current:
+        return "failed" if app.state is ReleaseState.FAILED and number != app.previous_stable else None
+    if origin.has_failed:
+        return "failed"
+    if number > app.current:
+        return "rolled-back"
+    return "last-working" if number == app.previous_stable else None
 
 
 def _documents(changes: list[Change], principal: Principal) -> list[SettingChange]:

@@ -30,6 +30,14 @@ export interface SettingsOptions extends ReleaseOptions {
   removeSecrets?: string[];
 }
 
+export interface RollbackOptions {
+  to?: number;
+  /** Give the app's own secrets the values that this release last ran with. */
+  restoreSecrets?: boolean;
+  /** Only describe the rollback. */
+  dryRun?: boolean;
+}
+
 export class Apps {
   readonly #mesh: Mesh;
   readonly #deployFolder?: DeployFolder;
@@ -97,8 +105,9 @@ export class Apps {
   }
 
   /** Start a rollback to the release `to`, or to the previous one. */
-  async rollback(name: string, { to }: { to?: number } = {}): Promise<api.RolledBack> {
-    return this.#mesh.json("POST", route`/v1/apps/${name}/rollback`, { body: { to }, timeoutMs: WORK_TIMEOUT_MS });
+  async rollback(name: string, { to, restoreSecrets, dryRun }: RollbackOptions = {}): Promise<api.RolledBack> {
+    const body = { to, restore_secrets: restoreSecrets, dry_run: dryRun };
+    return this.#mesh.json("POST", route`/v1/apps/${name}/rollback`, { body, timeoutMs: WORK_TIMEOUT_MS });
   }
 
   async releases(name: string): Promise<api.ReleaseDetails[]> {

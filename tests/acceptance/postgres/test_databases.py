@@ -255,9 +255,10 @@ def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine
     deploy("reader", "database: true\n", "--detach-data")
     with pytest.raises(psycopg.OperationalError, match="permission denied for database"):
         psycopg.connect(url)
+    deploy("reader", "", "--detach-data")
     node.client.post("/v1/apps/reader/rollback", {"to": 1})
     psycopg.connect(url).close()
-    deploy("reader", "database: true\n", "--detach-data")
+    deploy("reader", "", "--detach-data")
 
     assert "using the existing PostgreSQL database copy" in deploy("copy", POSTGRES)
     assert "it is the database of copy" in deploy("reader", "database: {engine: copy}\n", "--detach-data", status=4)

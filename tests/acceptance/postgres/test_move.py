@@ -121,7 +121,7 @@ def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, depl
     wait_until("only the old tables are in the way", lambda: "DROP SCHEMA app_news" in node.run(*drop).err)
     run(node, "db", "query", "DROP SCHEMA app_news CASCADE")
     run(node, *drop)
-    assert "cannot return to the built-in engine" in node.run("apps", "rollback", "news").err
+    assert "database stays in force as {engine: news-copy}" in node.run("apps", "rollback", "news").err
     assert database_of(node, "news") == "news-copy"
 
 

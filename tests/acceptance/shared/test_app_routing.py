@@ -70,7 +70,7 @@ def test_a_new_rule_closes_a_published_port_and_outlasts_a_rollback(mesh, node):
     wait_until("it is rolled back", lambda: node.client.get("/v1/apps/open")["release"] == 1)
     wait_status(mesh, 403, "open.localhost")
     shown = node.client.get("/v1/apps/open")
-    assert not shown.get("published") and any("the rollback keeps `http.allow`" in each for each in shown["warnings"])
+    assert not shown.get("published") and "the rollback keeps its" in shown["reason"]
 
 
 def test_a_rule_that_outlasts_a_rollback_stays_until_the_owner_removes_it(mesh, node):

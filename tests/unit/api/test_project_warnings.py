@@ -2,9 +2,6 @@
 
 from types import SimpleNamespace
 
-import pytest
-
-from daemon.deploys.projects.rollback_plans import reopened
 from daemon.deploys.views.uses import uses_warnings
 from mesh.errors import UnavailableError
 from scheduler.manifest.manifest import encode_manifest
@@ -34,18 +31,3 @@ def test_a_service_is_warned_only_about_apps_that_are_not_in_its_project():
         "it uses git-gone, which does not exist",
         "it uses mail, which has no healthy replica",
     ]
-
-
-@pytest.mark.parametrize(
-    ("present", "earlier", "warning"),
-    [
-        ("", "public: true", "web becomes public again, so anyone can reach it"),
-        ("domains: [a.test]", "domains: [a.test, b.test]", "web is served to anyone at b.test again"),
-        ("", "publish: {2222: 22}", "web is published to other machines again, on port 2222"),
-        ('publish: {"127.0.0.1:2222": 22}', "publish: {2222: 22}", "again, on port 2222"),
-    ],
-)
-def test_a_rollback_warns_when_it_lets_visitors_in_again(present, earlier, warning):
-    closed, opened = service("web", present), service("web", earlier)
-    assert [warning in text for text in reopened(closed, opened)] == [True]
-    assert reopened(opened, closed) == reopened(opened, opened) == []

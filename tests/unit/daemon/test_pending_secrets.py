@@ -100,7 +100,21 @@ async def test_values_of_a_failed_deploy_wait_for_the_next_one(shop: Shop) -> No
     shop.succeed()
     assert (shop.values(3), shop.store.pending("shop")) == (NEW, [])
     await shop.store.promote("shop", deadline=inf)
-    assert (shop.values(1), shop.values(3), list(shop.state.secrets)) == (NEW, NEW, ["env:shop"])
+    assert (shop.values(1), shop.values(3)) == (NEW, NEW)
+    assert sorted(shop.state.secrets) == ["earlier-env:shop", "env:shop"]
+
+
+async def test_the_values_of_an_earlier_release_outlast_a_key_rotation_and_can_be_restored(shop: Shop) -> None:
+    first, second = (shop.state.releases["shop", number] for number in (1, 2))
+    shop.succeed()
+    assert shop.store.earlier(first) == {"MODE": "old", "EXTRA": None}
+    await shop.store.promote("shop", deadline=inf)
+    shop.rotate_key(2)
+    assert (shop.store.earlier(first), shop.store.earlier(second)) == ({"MODE": "old", "EXTRA": None}, {})
+    await shop.store.restore("shop", shop.store.earlier(first), deadline=inf)
+    assert (shop.values(1), shop.store.earlier(first), shop.store.earlier(second)) == (OLD, {}, NEW)
+    await remove_app_secrets(shop.ledger, "shop", deadline=inf)
+    assert not shop.state.secrets
 
 
 async def test_a_release_does_not_get_values_that_came_during_its_rollout(shop: Shop) -> None:

@@ -149,9 +149,18 @@ class AsyncApps:
         """Start a stopped app, and wait as `deploy` does."""
         return await roll_out(self._session, route("/v1/apps/{}/start", name), {}, on_progress)
 
-    async def rollback(self, name: str, *, to: int | None = None) -> RolledBack:
-        """Return to the previous stable release, or to the release `to`, without waiting for its replicas."""
-        request = Request("POST", route("/v1/apps/{}/rollback", name), body={"to": to}, timeout=OPERATION_S)
+    async def rollback(
+        self, name: str, *, to: int | None = None, restore_secrets: bool = False, dry_run: bool = False
+    ) -> RolledBack:
+        """Return to the previous stable release, or to the release `to`, without waiting for its replicas.
+
+        Args:
+            restore_secrets: Give the app's own secrets the values that this release last ran with.
+            dry_run: Only describe the rollback.
+        """
+        flags = {"restore_secrets": restore_secrets, "dry_run": dry_run}
+        body = {"to": to} | {key: True for key, is_set in flags.items() if is_set}
+        request = Request("POST", route("/v1/apps/{}/rollback", name), body=body, timeout=OPERATION_S)
         return cast("RolledBack", await self._session.call(request))
 
     async def releases(self, name: str) -> builtins.list[ReleaseDetails]:

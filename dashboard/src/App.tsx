@@ -2,6 +2,7 @@ import { useEffect } from "react";
 import { Toaster } from "sonner";
 import { Router } from "wouter";
 
+import { DetachQuestion } from "@/components/DetachQuestion";
 import { Loading } from "@/components/states";
 import { onDemand, preloadScreens } from "@/lib/onDemand";
 import { startConnection, stopConnection } from "@/live/connection";
@@ -53,6 +54,7 @@ function Dashboard() {
   return (
     <Shell>
       <Routes />
+      <DetachQuestion />
     </Shell>
   );
 }

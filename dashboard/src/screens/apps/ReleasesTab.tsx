@@ -3,14 +3,14 @@ import { useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import { ActionButton, ActionDialog } from "@/components/actions";
+import { ActionButton } from "@/components/actions";
 import { ProblemAlert } from "@/components/states";
 import { Time } from "@/components/text";
 import { Badge } from "@/components/ui/badge";
 import { Card, CardHeader } from "@/components/ui/card";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
-import { command } from "@/lib/command";
 import { FollowCard } from "@/screens/apps/FollowCard";
+import { RollbackDialog } from "@/screens/apps/RollbackDialog";
 import { CronCard, RunsCard } from "@/screens/apps/runs";
 import type { App, ReleaseDetails } from "@sdk/schema";
 
@@ -18,9 +18,11 @@ const CHANGES_SHOWN = 5;
 
 export function ReleasesTab({ app }: { app: App }) {
   const [target, setTarget] = useState<number>();
-  const details = useQuery(`releases ${app.name} ${app.releases.map((each) => each.release).join()}`, (signal) =>
+  const numbers = app.releases.map((each) => each.release).join();
+  const details = useQuery(`releases ${app.name} ${numbers} ${app.release} ${app.state}`, (signal) =>
     call(api.GET("/v1/apps/{name}/releases", { params: { path: { name: app.name } }, signal })),
   );
+  const detailsOf = (release: number) => details.data?.releases.find((each) => each.release === release);
   return (
     <>
       {app.follows && <FollowCard branch={app.follows} />}
@@ -45,14 +47,14 @@ export function ReleasesTab({ app }: { app: App }) {
                   {release === app.release ? (
                     <Badge tone={app.state === "failed" ? "danger" : "success"}>Current</Badge>
                   ) : (
-                    release === app.previous_stable && <Badge>Last working</Badge>
+                    <Mark details={detailsOf(release)} />
                   )}
                 </TableCell>
                 <TableCell className="text-muted-foreground max-sm:hidden">
                   <Time at={created_at} />
                 </TableCell>
                 <TableCell>
-                  <Source bundle={bundle} details={details.data?.releases.find((each) => each.release === release)} />
+                  <Source bundle={bundle} details={detailsOf(release)} />
                 </TableCell>
                 <TableCell className="max-sm:hidden">
                   {app.placed.filter((replica) => replica.release === release).length || "–"}
@@ -77,9 +79,15 @@ export function ReleasesTab({ app }: { app: App }) {
       </Card>
       {app.cron.length > 0 && <CronCard jobs={app.cron} />}
       {(app.cron.length > 0 || app.runs.length > 0) && <RunsCard app={app} />}
-      {target !== undefined && <RollbackDialog app={app} to={target} onClose={() => setTarget(undefined)} />}
+      {target !== undefined && <RollbackDialog name={app.name} to={target} onClose={() => setTarget(undefined)} />}
     </>
   );
+}
+
+function Mark({ details }: { details: ReleaseDetails | undefined }) {
+  if (details?.mark === "failed") return <Badge tone="danger">Failed</Badge>;
+  if (details?.mark === "rolled-back") return <Badge tone="warning">Rolled back</Badge>;
+  return details?.mark === "last-working" && <Badge>Last working</Badge>;
 }
 
 /** Show a release's commit, or else the hash of its source, and the settings that it changed. */
@@ -107,21 +115,5 @@ function Source({ bundle, details }: { bundle: string; details: ReleaseDetails |
         <p className="text-xs">and {changes.length - CHANGES_SHOWN} more</p>
       )}
     </>
-  );
-}
-
-function RollbackDialog({ app: { name }, to, onClose }: { app: App; to: number; onClose: () => void }) {
-  return (
-    <ActionDialog
-      title={`Roll back ${name} to release ${to}?`}
-      description="The replicas are replaced with that release's source and settings. Changes to the database and to files are not undone."
-      command={command("apps", "rollback", name, "--to", to)}
-      submitLabel="Roll back"
-      perform={async () => {
-        await call(api.POST("/v1/apps/{name}/rollback", { params: { path: { name } }, body: { to } }));
-        return `${name} is rolling back to release ${to}`;
-      }}
-      onClose={onClose}
-    />
   );
 }

@@ -7,6 +7,7 @@ import { ActionButton, ActionDialog } from "@/components/actions";
 import { Facts } from "@/components/Page";
 import { Loadable } from "@/components/states";
 import { Alert } from "@/components/ui/alert";
+import { Checkbox } from "@/components/ui/input";
 import { answersOf, fieldErrorOf, type Typed, updateCommand } from "@/screens/catalog/answers";
 import { Questions, useFocusOnRefusal } from "@/screens/catalog/Questions";
 import { startChange } from "@/screens/projects/changes";
@@ -33,11 +34,16 @@ export function UpdateDialog({ name, onClose }: { name: string; onClose: () => v
   );
   const [typed, setTyped] = useState<Typed>(new Map());
   const [refusal, setRefusal] = useState<ApiError>();
+  const [consents, setConsents] = useState(false);
+  const detached = plan.data?.detached ?? [];
   const questions = plan.data?.questions ?? [];
   const fields = useFocusOnRefusal(refusal);
 
   const perform = async () => {
-    const body = { answers: answersOf(questions, typed) as Record<string, never> };
+    const body = {
+      answers: answersOf(questions, typed) as Record<string, never>,
+      ...(consents && { detach_data: true }),
+    };
     try {
       await startChange(name, { kind: "update" }, (options) =>
         api.POST("/v1/installations/{name}/update", { params, body, ...options }),
@@ -54,12 +60,20 @@ export function UpdateDialog({ name, onClose }: { name: string; onClose: () => v
       description="If the update fails, a rollback brings back the present version and the saved data."
       command={updateCommand(name, questions, typed)}
       submitLabel="Update"
-      canSubmit={plan.data?.is_current === false}
+      canSubmit={plan.data?.is_current === false && (consents || detached.length === 0)}
       perform={perform}
       isShownElsewhere={(failure) => !!fieldErrorOf(failure, questions)}
       onClose={onClose}
     >
       <Loadable state={plan}>{(update) => <Preview update={update} />}</Loadable>
+      {detached.length > 0 && (
+        <Checkbox
+          label="Go ahead without this data"
+          hint={`${detached.join("; ")}. The data is not deleted.`}
+          checked={consents}
+          onChange={(event) => setConsents(event.target.checked)}
+        />
+      )}
       {questions.length > 0 && (
         <div ref={fields} className="grid gap-4">
           <Questions

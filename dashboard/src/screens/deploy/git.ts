@@ -4,6 +4,7 @@ import { create } from "zustand";
 
 import { api, call, lines } from "@/api/client";
 import { asApiError } from "@/api/errors";
+import { withConsent } from "@/components/DetachQuestion";
 import { command } from "@/lib/command";
 import type { DeployLine } from "@sdk/schema";
 
@@ -47,8 +48,12 @@ export async function deployRepository(form: GitForm, token: string, values: Map
     await atThisNode(new AbortController().signal, async (signal) => {
       // The OpenAPI document does not give the type of these values.
       const secrets = Object.fromEntries(values) as Record<string, never>;
-      const response = api.POST("/v1/git/deploys", { body: { ...form, secrets }, parseAs: "stream", signal });
-      for await (const line of lines<DeployLine>(response)) {
+      const progress = withConsent((consent) =>
+        lines<DeployLine>(
+          api.POST("/v1/git/deploys", { body: { ...form, secrets, ...consent }, parseAs: "stream", signal }),
+        ),
+      );
+      for await (const line of progress) {
         run = withLine(run, line);
         useGitDeploy.setState({ run, app: line.app });
       }

@@ -2,6 +2,7 @@
 
 import { api, call, lines, upload } from "@/api/client";
 import { ApiError } from "@/api/errors";
+import { withConsent } from "@/components/DetachQuestion";
 import type { App, Bundle, DeployLine, FolderUpload, LogLine, paths, ProjectLine } from "@sdk/schema";
 import type { DetectRequest } from "@sdk/source/detect";
 
@@ -36,7 +37,9 @@ export const node = {
 
   deploy(manifest: string, bundle: string | undefined, signal: AbortSignal, unedited?: string) {
     const body = { manifest, bundle, unedited_manifest: unedited };
-    return lines<DeployLine>(api.POST("/v1/apps", { body, parseAs: "stream", signal }));
+    return withConsent((consent) =>
+      lines<DeployLine>(api.POST("/v1/apps", { body: { ...body, ...consent }, parseAs: "stream", signal })),
+    );
   },
 
   planProject: (body: ProjectRequest) => call(api.POST("/v1/projects/plan", { body })),
@@ -45,7 +48,9 @@ export const node = {
     (await upload<FolderUpload>("POST", "/v1/projects/uploads", archive, { onProgress, signal })).upload,
 
   deployProject: (body: ProjectRequest, signal: AbortSignal) =>
-    lines<ProjectLine>(api.POST("/v1/projects", { body, parseAs: "stream", signal })),
+    withConsent((consent) =>
+      lines<ProjectLine>(api.POST("/v1/projects", { body: { ...body, ...consent }, parseAs: "stream", signal })),
+    ),
 
   logs: (name: string, count: number) =>
     lines<LogLine>(

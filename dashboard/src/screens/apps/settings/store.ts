@@ -5,6 +5,7 @@ import { create } from "zustand";
 
 import { api, lines } from "@/api/client";
 import { asApiError, localError } from "@/api/errors";
+import { withConsent } from "@/components/DetachQuestion";
 import { currentOf, type Current, type Draft, NO_DRAFT, requestOf, sizeOf } from "@/screens/apps/settings/draft";
 import { isDeployed, NEW_RUN, resultOf, type Run, withLine } from "@/screens/deploy/run";
 import { onScopeLost, useScope } from "@/session/session";
@@ -62,9 +63,11 @@ export async function applyDraft(app: string, draft: Draft, base: number): Promi
   let run: Run = { ...NEW_RUN, stage: "rollout", status: "creating the release" };
   update(app, () => ({ draft, run }));
   try {
-    const request = { params: { path: { name: app } }, body: { ...requestOf(draft), base }, signal };
-    const response = api.POST("/v1/apps/{name}/settings", { ...request, parseAs: "stream" });
-    for await (const line of lines<DeployLine>(response)) {
+    const progress = withConsent((consent) => {
+      const request = { params: { path: { name: app } }, body: { ...requestOf(draft), base, ...consent }, signal };
+      return lines<DeployLine>(api.POST("/v1/apps/{name}/settings", { ...request, parseAs: "stream" }));
+    });
+    for await (const line of progress) {
       run = withLine(run, line);
       update(app, () => ({ draft, run }));
     }

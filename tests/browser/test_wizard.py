@@ -15,6 +15,7 @@ from playwright.sync_api import Page, expect
 from daemon.apps.source.identity import project_ids
 from daemon.apps.source.source_files import select
 from mesh.errors import ExhaustedError
+from tests.e2e import notes_app
 from tests.e2e.browser import check_screen, sign_in, visit
 from tests.e2e.cluster import Daemon, wait_until
 from tests.tools.docs import ROOT
@@ -193,6 +194,47 @@ def test_an_archive_gets_its_mistake_fixed_and_its_missing_secret(wizard, mesh, 
     click(page, "Deploy wizard-blog")
     expect(page.get_by_text("wizard-blog is deployed")).to_be_visible()
     assert answer_of(node, "wizard-blog") == {"files": {"server.py": False}, "env": {"WIZARD_KEY": "s3cret-value"}}
+
+
+def test_a_database_is_kept_and_the_settings_add_and_attach_volumes(wizard, mesh, tmp_path):
+    page, node, app = wizard, mesh.nodes[0], "wizard-notes"
+    source = notes_app.SOURCE.replace("data/notes.db", "notes.db")
+    folder = write(tmp_path / app, {"notes.py": source, "Procfile": "web: exec python3 notes.py\n"})
+    kept = page.get_by_role("list", name="Data that is kept")
+    choose(page, folder)
+    click(page, "Add or attach a volume")
+    page.get_by_label("Volume name").fill("media")
+    page.get_by_label("Volume path").fill("media")
+    click(page, "Add volume")
+    review(page)
+    expect(kept).to_contain_text("keeps the file notes.db")
+    expect(kept).to_contain_text("media keeps the folder media")
+    check_screen(page, "deploy-data")
+    click(page, f"Deploy {app}")
+    expect(page.get_by_text("Release 1 is running")).to_be_visible()
+    notes_app.ask(node, app, "/add/1")
+
+    visit(page, f"/deploy?app={app}")
+    choose(page, write(folder, {"app.yaml": f"name: {app}\ncommand: exec python3 notes.py\n"}))
+    review(page)
+    expect(kept).to_contain_text("keeps the file notes.db")
+    click(page, f"Replace {app}")
+    expect(page.get_by_text("Release 2 is running")).to_be_visible()
+    assert notes_app.ask(node, app, "/notes") == [1]
+
+    assert node.run("apps", "unset", app, "volumes", "--detach-data").status == 0
+    visit(page, f"/apps/{app}/settings")
+    expect(page.get_by_role("list", name="Volumes")).to_contain_text("keeps the file notes.db")
+    click(page, "Add or attach a volume")
+    page.get_by_role("group", name="New volume").get_by_role("combobox").first.select_option("media")
+    page.get_by_label("Volume path").fill("media")
+    check_screen(page, "settings-volumes")
+    click(page, "Attach volume")
+    page.get_by_role("button", name="Review changes").click()
+    page.get_by_role("dialog").get_by_role("button", name="Apply").click()
+    expect(page.get_by_text(f"The changes to {app} are applied")).to_be_visible()
+    assert [volume["state"] for volume in node.client.get("/v1/volumes", app=app)["volumes"]] == ["in-use"] * 2
+    assert notes_app.ask(node, app, "/notes") == [1]
 
 
 @pytest.mark.nightly

@@ -1,6 +1,7 @@
 import { api, call, lines } from "@/api/client";
 import { ActionDialog } from "@/components/actions";
 import { command } from "@/lib/command";
+import { describeVolume, volumesOf } from "@/screens/apps/settings/volumes";
 import type { App, DeployLine } from "@sdk/schema";
 
 interface Props {
@@ -8,12 +9,14 @@ interface Props {
   onClose: () => void;
 }
 
-export function StopDialog({ app: { name, used_by }, onClose }: Props) {
+export function StopDialog({ app, onClose }: Props) {
+  const { name, used_by } = app;
   return (
     <ActionDialog
       title={`Stop ${name}?`}
       description={
-        "Its replicas and cron jobs stop, and requests are refused. It keeps its releases, secrets, domains and data." +
+        "Its replicas and cron jobs stop, and requests are refused. It keeps its releases, secrets, domains and database. " +
+        fateOfFiles(app) +
         (used_by?.length ? ` It is used by ${used_by.join(", ")}.` : "")
       }
       command={command("apps", "stop", name)}
@@ -26,6 +29,13 @@ export function StopDialog({ app: { name, used_by }, onClose }: Props) {
       onClose={onClose}
     />
   );
+}
+
+function fateOfFiles({ settings, discards_files }: App): string {
+  if (discards_files) return "The files that it has written may be deleted, as its settings allow.";
+  const volumes = volumesOf(settings.find(({ key }) => key === "volumes")?.value ?? "");
+  if (volumes.length === 0) return "It has no volume, so files that it has written may be missing at its next start.";
+  return `Its volumes keep ${volumes.map(describeVolume).join(" and ")}; other files may be missing at its next start.`;
 }
 
 export function StartDialog({ app: { name, release }, onClose }: Props) {

@@ -15,7 +15,7 @@ import type { DetectRequest } from "@sdk/source/detect";
 import { readManifest } from "@sdk/source/manifest";
 
 import { DeployScreen } from "./DeployScreen";
-import { initial } from "./machine";
+import { initial, textOf } from "./machine";
 import { node } from "./node";
 import { choiceOf, type Files } from "./source/fixtures";
 import { enterScreen, openSource, useWizard } from "./store";
@@ -180,9 +180,8 @@ test("a further process shares the database of another project only when asked",
 
 /** Open a project as the Deploy button of an app does. */
 async function openFor(app: string, files: Files) {
-  const leave = enterScreen(app);
+  enterScreen(app);
   await openSource(choiceOf(files));
-  leave();
   render(<DeployScreen />);
 }
 
@@ -270,6 +269,39 @@ test.each(["closes the connection", "hangs"])("a deploy outlives the screen and 
   report({ name: "shop", release: 1, state: "failed", reason: "exit status 1", placed: [], releases });
   await find("exit status 1");
   await find("Traceback");
+});
+
+test("a review that was left is not resumed", async () => {
+  apps = [{ name: "shop", kind: "web", releases: [], settings: [] }];
+  const view = await open({ "app.yaml": MANIFEST });
+  await click("Continue", "Review");
+  await find("Plan for shop");
+  view.unmount();
+  render(<DeployScreen />);
+  expect(useWizard.getState()).toEqual(initial());
+  expect(screen.queryByRole("button", { name: "Replace shop" })).toBeNull();
+});
+
+test("the review shows the node the files that it wants, and lists the data that is kept", async () => {
+  const plan = { steps: [], reasons: [], changes: [], detached: [] };
+  node.plan = (_, __, source) => {
+    const path = source?.texts["app.py"];
+    if (!path) return Promise.resolve({ ...plan, wanted: ["app.py"] });
+    return Promise.resolve({ ...plan, volumes: [{ name: "db", kind: "file", path }], warnings: ["a is outside"] });
+  };
+  await open({ "app.yaml": MANIFEST, "app.py": "a.db" });
+  await click("Continue", "Review");
+  await find("a is outside");
+  expect(screen.getByRole("list", { name: "Data that is kept" }).textContent).toBe("db keeps the file a.db");
+});
+
+test("the form shows the manifest's volumes, and removing the last one does not let the files go", async () => {
+  await open({ "app.yaml": `${MANIFEST}volumes:\n  data: var\n` });
+  expect(screen.getByRole("list", { name: "Volumes" }).textContent).toContain("data keeps the folder var");
+  await click("Remove volume data");
+  expect(textOf(useWizard.getState().draft!)).toBe(MANIFEST);
+  await userEvent.click(screen.getByLabelText(/files may be deleted/));
+  expect(textOf(useWizard.getState().draft!)).toBe(`${MANIFEST}volumes: {}\n`);
 });
 
 test("signing out discards the project and its secrets", async () => {

@@ -8,11 +8,21 @@ import type { DetectRequest } from "@sdk/source/detect";
 
 export type ProjectRequest = paths["/v1/projects"]["post"]["requestBody"]["content"]["application/json"];
 
+/** What a plan gets to see of the source. */
+interface ShownSource {
+  listing: string;
+  texts: Record<string, string>;
+  secrets: Record<string, string>;
+}
+
 export const node = {
   detect: (body: DetectRequest) => call(api.POST("/v1/apps/detect", { body })),
   check: (manifest: string) => call(api.POST("/v1/apps/check", { body: { manifest } })),
-  plan: (manifest: string, unedited?: string) =>
-    call(api.POST("/v1/apps/plan", { body: { manifest, unedited_manifest: unedited } })),
+  plan(manifest: string, unedited?: string, source?: ShownSource) {
+    // The OpenAPI document does not give the type of the objects' values.
+    const shown = source as { listing: string; texts: Record<string, never>; secrets: Record<string, never> };
+    return call(api.POST("/v1/apps/plan", { body: { manifest, unedited_manifest: unedited, ...shown } }));
+  },
   secrets: () => call(api.GET("/v1/secrets")),
 
   async findApp(name: string): Promise<App | undefined> {

@@ -12,6 +12,7 @@ import { skimText } from "@sdk/source/text";
 import { redetected, warningsOf } from "./drafts";
 import { type Checked, type Draft, type Review, textOf } from "./machine";
 import { node } from "./node";
+import { planWithSource } from "./plan";
 import { type Secrets, valuesToStore } from "./secrets";
 import type { Project } from "./source/project";
 
@@ -88,9 +89,9 @@ export async function makeReview(
   const stored = existing?.settings.find(({ key, origin }) => key === "image" && origin === "stored")?.value;
   const original = draft.wish?.image && stored ? withEdits(draft.original, { image: stored }) : draft.original;
   const unedited = text !== original ? marked(original) : undefined;
-  const [selection, plan, preview] = await Promise.all([
-    selectFiles(inputs),
-    node.plan(withoutSecrets(manifest, missing), unedited),
+  const selection = await selectFiles(inputs);
+  const [plan, preview] = await Promise.all([
+    planWithSource(withoutSecrets(manifest, missing), unedited, selection, values),
     node.setAppSecrets(name, values, manifest, { dryRun: true }),
   ]);
   const mainName = draft.detection?.main_app;
@@ -99,6 +100,7 @@ export async function makeReview(
   const lacking = unshared.filter((each) => !preview.names.includes(each));
   const warnings = [
     ...plan.reasons.filter((reason) => reason.includes("cannot place ")),
+    ...(plan.warnings ?? []),
     ...warningsOf(draft.detection),
     ...lossesOf(existing, draft, plan),
     ...(chooses(inputs.draft.detection, "database") && !chooses(draft.detection, "database")

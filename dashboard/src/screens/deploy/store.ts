@@ -208,7 +208,8 @@ export function enterScreen(target: string | null): () => void {
   requested = target;
   return () => {
     isShown = false;
-    if (isDeployed(useWizard.getState().run?.result)) dispatch({ type: "reset", target: null });
+    // The next visit starts afresh. Only a running deploy ignores this, and its result waits for that visit.
+    dispatch({ type: "reset", target: null });
   };
 }
 

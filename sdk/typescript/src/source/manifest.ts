@@ -7,6 +7,9 @@ export type Edits = Record<string, string>;
 
 const FORMAT = { lineWidth: 0, flowCollectionPadding: false };
 
+/** The keys whose edit is a whole mapping, written as JSON. */
+const MAPPINGS = ["volumes"];
+
 export interface Manifest {
   /** Return a value as it is written, or "" if it is absent. */
   value: (key: string) => string;
@@ -14,6 +17,8 @@ export interface Manifest {
   has: (key: string) => boolean;
   /** Return the keys of a mapping. */
   keys: (key: string) => string[];
+  /** Return a mapping as JSON, or "" if it is absent. */
+  mapping: (key: string) => string;
 }
 
 /** Parse a manifest. Return undefined if the text is not a YAML mapping. */
@@ -31,18 +36,21 @@ export function readManifest(text: string): Manifest | undefined {
       const node = document.get(key, true);
       return isMap(node) ? node.items.map((item) => textOf(item.key)) : [];
     },
+    mapping: (key) => jsonOf(document.get(key, true)),
   };
 }
 
 /** Apply the edits, keeping the other keys and all comments. */
 export function withEdits(text: string, edits: Edits): string {
   const document = parse(text);
-  const changes = Object.entries(edits).filter(
-    ([key, value]) => textOf(document?.getIn(key.split("."), true)) !== value,
-  );
+  const changes = Object.entries(edits).filter(([key, value]) => {
+    const node = document?.getIn(key.split("."), true);
+    return (MAPPINGS.includes(key) ? jsonOf(node) : textOf(node)) !== value;
+  });
   if (!document || changes.length === 0) return text;
   for (const [key, value] of changes) {
     if (value === "") remove(document, key.split("."));
+    else if (MAPPINGS.includes(key)) document.set(key, parse(value)?.contents);
     else set(document, key.split("."), value);
   }
   return document.toString(FORMAT);
@@ -70,6 +78,10 @@ function parse(text: string): Document | undefined {
 
 function textOf(node: unknown): string {
   return isScalar(node) && typeof node.value === "string" ? node.value : "";
+}
+
+function jsonOf(node: unknown): string {
+  return isMap(node) ? JSON.stringify(node.toJSON()) : "";
 }
 
 function set(document: Document, path: string[], value: string): void {

@@ -7,6 +7,8 @@ import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
 import { cn } from "@/lib/cn";
 import { isAutoscaled, valueOf, withAutoscaling, withSetting } from "@/screens/apps/settings/draft";
 import type { Editor } from "@/screens/apps/settings/store";
+import { NO_VOLUMES, textOfVolumes, volumesOf } from "@/screens/apps/settings/volumes";
+import { VolumesEditor } from "@/screens/apps/settings/VolumesEditor";
 import type { App } from "@sdk/schema";
 
 type Setting = [key: string, label: string, hint: string, isCommand?: boolean];
@@ -67,6 +69,7 @@ export function SettingCards({ app, editor }: { app: App; editor: Editor }) {
           <SettingFlag setting={KEEP_PATH} editor={editor} />
         </Section>
       )}
+      {editor.current.get("runtime") !== "static" && <VolumesSection app={app} editor={editor} />}
       <Section title="Resources" description="Of each replica.">
         {fields(RESOURCES)}
       </Section>
@@ -87,6 +90,29 @@ export function SettingCards({ app, editor }: { app: App; editor: Editor }) {
         {isOn && fields(AUTOSCALE.filter(([key]) => !isWorker || key !== "autoscale.requests"))}
       </Section>
     </>
+  );
+}
+
+function VolumesSection({ app, editor }: { app: App; editor: Editor }) {
+  const running = volumesOf(editor.current.get("volumes") ?? "");
+  const initial = app.discards_files ? NO_VOLUMES : textOfVolumes(running);
+  const current = new Map(initial ? [["volumes", initial]] : []);
+  return (
+    <Section
+      title="Volumes"
+      description="They keep files through restarts and deploys. An app with volumes has one replica."
+      className="sm:grid-cols-1"
+    >
+      <VolumesEditor
+        app={app.name}
+        value={valueOf(editor.draft, current, "volumes") ?? ""}
+        initial={initial}
+        isContainer={!!app.container}
+        isLocked={editor.isLocked}
+        inUse={running.map((volume) => volume.name)}
+        onChange={(value) => editor.edit((draft) => withSetting(draft, current, "volumes", value))}
+      />
+    </Section>
   );
 }
 

@@ -15,6 +15,7 @@ import { canStart, type Draft, type Review } from "../machine";
 import type { Project } from "../source/project";
 import { dispatch, startDeploy, useWizard } from "../store";
 import { FileLists, filesSummary } from "./FileLists";
+import { KeptData } from "./KeptData";
 import { Disclosure, SaveManifestButton, StepFooter, Warnings } from "./parts";
 import { Names } from "./SecretsStep";
 
@@ -48,6 +49,7 @@ export function ReviewStep({ project, draft, review }: { project: Project; draft
           <Names title="Secrets that stay" names={secrets.kept} />
         </CardContent>
       </Card>
+      <KeptData plan={review.plan} />
       {review.selection.files.length > 0 && (
         <Card>
           <CardHeader title="Files" description={filesSummary(review.selection)} />

@@ -2,6 +2,7 @@ import type { InputHTMLAttributes } from "react";
 
 import { Sentence } from "@/components/text";
 import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
+import { VolumesEditor } from "@/screens/apps/settings/VolumesEditor";
 import { isContainer } from "@sdk/source/containers";
 import { type Edits, isOff, type Manifest, readManifest } from "@sdk/source/manifest";
 
@@ -147,6 +148,23 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           onChange={(event) => edit({ database: event.target.checked ? (sharedWith ?? "true") : "" })}
         />
       )}
+      {type !== "static" && (
+        <div role="group" aria-label="Data in files" className="flex flex-col gap-2">
+          <div>
+            <p className="font-medium">Data in files</p>
+            <p className="text-[13px] text-muted-foreground">
+              File databases and upload folders that the source shows get their volumes. The review lists them.
+            </p>
+          </div>
+          <VolumesEditor
+            app={manifest.value("name")}
+            value={manifest.mapping("volumes")}
+            initial={written?.mapping("volumes") ?? ""}
+            isContainer={hasImage}
+            onChange={(volumes) => edit({ volumes })}
+          />
+        </div>
+      )}
       <Disclosure summary="More settings" open={!!written?.value("release_command")}>
         <div className="grid gap-4 pt-1 sm:grid-cols-2">
           {field(
@@ -168,7 +186,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           {field("resources.disk", "Disk", "The limit for each replica.", { placeholder: "512Mi" })}
         </div>
         <p className="mt-3 text-[13px] text-muted-foreground">
-          Edit variables, domains, volumes, cron jobs and the other keys as YAML.
+          Edit variables, domains, cron jobs and the other keys as YAML.
         </p>
       </Disclosure>
     </>

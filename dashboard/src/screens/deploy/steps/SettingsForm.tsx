@@ -130,7 +130,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           field("replicas", "Replicas", replicasHint, { inputMode: "numeric", placeholder: String(replicasNow ?? 1) })
         )}
         {field("resources.memory", "Memory", "The limit for each replica, such as 512Mi.", {
-          placeholder: hasImage ? "1Gi" : "128Mi",
+          placeholder: "No limit",
         })}
       </div>
       {type === "static" ? (

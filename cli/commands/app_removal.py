@@ -43,20 +43,24 @@ def run(options: argparse.Namespace) -> int:
         raise UsageError(f"{used[0]} needs --provider", hint="add `--provider vercel` or `--provider netlify`")
     client, path = client_of(options), f"/v1/apps/{segment(options.app)}"
     if not options.dry_run and confirmation.is_due(options):
-        for line in removal_lines(client.get(f"{path}/removal")):
+        for line in _all_lines(client.get(f"{path}/removal")):
             output.note(line)
         confirmation.require(f"Remove {options.app}?")
     answer: AppRemoved = client.get(f"{path}/removal") if options.dry_run else client.delete(path)
     if options.json:
         output.result(answer)
     else:
-        for line in removal_lines(answer):
+        for line in _all_lines(answer):
             output.line(line)
-        if answer.get("kept"):
-            output.line(purge_advice(options.app))
     for site in answer.get("sites", []):
         output.note(f"its site at {site['provider']} stays online; delete it with {sites_apps.removal_command(site)}")
     return 0
+
+
+def _all_lines(answer: AppRemoved) -> Iterator[str]:
+    yield from removal_lines(answer)
+    if answer.get("kept"):
+        yield purge_advice(answer["name"])
 
 
 def removal_lines(answer: AppRemoved) -> Iterator[str]:

@@ -78,8 +78,9 @@ def test_a_removal_can_be_previewed_and_asks_first_if_that_is_turned_on(guestboo
     node.client.post("/v1/domains", {"name": "guests.example.com", "app": "guestbook"})
     preview, asked = (node.run("apps", "remove", "guestbook", flag) for flag in ("--dry-run", "--confirm"))
     assert (preview.status, asked.status) == (0, 4), (preview, asked)
-    for lost in ("release 1", "secret MAIL_KEY", "domain guests.example.com"):
+    for lost in ("release 1", "domain guests.example.com"):
         assert f"would delete {lost}" in preview.out
+    assert "would keep the secret MAIL_KEY" in preview.out  # with its tables
     assert preview.out in asked.err and "heron" not in asked.err
     assert node.client.get("/v1/apps/guestbook")["release"] == 1
 

@@ -25,6 +25,7 @@ from tests.e2e.containers import CACHE
 from tests.e2e.isolation import is_apart
 from tests.e2e.leftovers import mounts_of, processes_of
 from tests.e2e.offline_packages import conda_mirror
+from tests.e2e.removed_apps import purge_removed
 from tests.e2e.secret_search import files_in, found_in
 from tests.e2e.uplink import in_the_machines_network
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine
@@ -112,6 +113,7 @@ def _room_for_the_next_test(site):
     yield
     for app in site.node.client.get("/v1/apps")["apps"]:
         assert site.node.run("apps", "remove", app["name"], "--yes").status == 0
+    purge_removed(site.node)
 
 
 STAGES = """\

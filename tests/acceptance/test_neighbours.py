@@ -17,6 +17,7 @@ from tests.e2e import images, registry, udp_programs
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.git_server import git_server
 from tests.e2e.isolation import ADDRESS, ROUTER
+from tests.e2e.removed_apps import purge_removed
 from tests.tools.schema_check import misfits_printed
 from tests.unit.scheduler_runtime.targets import FAR, remote_machine, require_own_network
 
@@ -62,6 +63,7 @@ def node(mesh: Cluster) -> Iterator[Daemon]:
     yield mesh.nodes[0]
     for project in mesh.nodes[0].client.get("/v1/projects")["projects"]:
         assert mesh.nodes[0].run("projects", "rm", project["name"]).status == 0
+    purge_removed(mesh.nodes[0])
 
 
 def service(page: str, **keys: Any) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from daemon.apps.source.identity import with_project
 from daemon.apps.source.uploads import upload_source
 from mesh.errors import MissingError
 from tests.e2e.cluster import cluster, command_environment, freecloud, wait_until
+from tests.e2e.removed_apps import purge_removed
 from tests.tools.package_cache import package_cache
 from tests.tools.restic import require_restic
 from tests.tools.schema_check import misfits_printed
@@ -52,6 +53,7 @@ def node(mesh):
     for app in reversed(names(node)):
         with suppress(MissingError):
             node.client.delete(f"/v1/apps/{app}")
+    purge_removed(node)
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ import pytest
 from mesh.errors import FreecloudError, UsageError
 from tests.e2e import images, registry
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_environment, wait_until
+from tests.e2e.removed_apps import purge_removed
 from tests.tools.schema_check import misfits_printed
 
 MISSING = images.missing() or registry.missing()
@@ -75,6 +76,7 @@ def node(mesh: Cluster) -> Iterator[Daemon]:
     yield mesh.nodes[0]
     for project in mesh.nodes[0].client.get("/v1/projects")["projects"]:
         assert mesh.nodes[0].run("projects", "rm", project["name"]).status == 0
+    purge_removed(mesh.nodes[0])
 
 
 def write(folder: Path, files: dict[str, str]) -> Path:

@@ -22,6 +22,7 @@ from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_en
 from tests.e2e.git_server import git_server
 from tests.e2e.mounts import small_disk
 from tests.e2e.reference import PATIENT, missing, reference_mesh
+from tests.e2e.removed_apps import purge_removed
 from tests.tools.schema_check import misfits_printed
 
 MISSING = images.missing() or registry.missing()
@@ -65,6 +66,7 @@ def node(mesh: Cluster) -> Iterator[Daemon]:
         listed = each.client.get("/v1/folders")
         for share in (share for share in listed["shares"] if share["node"] == listed["node"]):
             run(each, "shares", "remove", "--force", share["path"])
+    purge_removed(node)
 
 
 def run(node: Daemon, *words: str) -> Done:

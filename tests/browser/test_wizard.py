@@ -18,6 +18,7 @@ from mesh.errors import ExhaustedError
 from tests.e2e import notes_app
 from tests.e2e.browser import check_screen, sign_in, visit
 from tests.e2e.cluster import Daemon, wait_until
+from tests.e2e.removed_apps import purge_removed
 from tests.tools.docs import ROOT
 
 SERVER = """\
@@ -133,6 +134,7 @@ def wizard(page, mesh):
             node.client.delete(f"/v1/apps/{app['name']}")
     for name in secret_names(node):
         node.client.delete(f"/v1/secrets/{name}")
+    purge_removed(node)
 
 
 def test_a_folder_without_a_manifest_is_deployed_with_the_files_that_the_cli_selects(wizard, mesh, tmp_path):

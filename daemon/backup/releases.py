@@ -6,6 +6,7 @@ import base64
 from dataclasses import replace
 from typing import Any
 
+from consensus.ledger.apply_apps import REPLICAS_MAX
 from consensus.ledger.features.ports import with_ports
 from consensus.ledger.features.runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
@@ -44,7 +45,7 @@ _RELEASE = {
 async def restore_release(context: BackupContext, fields: dict[str, Any]) -> list[str]:
     saved, kept = fields["app"], fields["release"]
     check(saved, schema(tuple(_APP), **_APP, is_stopped="boolean"))
-    check(kept, schema(tuple(_RELEASE), **_RELEASE))
+    check(kept, schema(tuple(_RELEASE), **_RELEASE, completed="integer"))
     for each in saved["cron_slots"]:
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
@@ -65,7 +66,8 @@ async def restore_release(context: BackupContext, fields: dict[str, Any]) -> lis
     holders = await _copy_source(context, kept["bundle"])
     release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
-    entry = for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped))
+    completed = min(kept.get("completed") or 0, REPLICAS_MAX)
+    entry = for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped, completed))
     await commit(context.core, with_ports(entry, published(manifest).items()))
     return warnings
 

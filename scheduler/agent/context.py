@@ -43,6 +43,7 @@ from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.shim_memory import descendants
 
 if TYPE_CHECKING:
+    from scheduler.agent.assignments import Ledger
     from scheduler.agent.container_launch import PreparedContainer
     from scheduler.agent.kept.folders import KeptFolders
     from scheduler.agent.kept.model import KeptFolder
@@ -131,6 +132,7 @@ class ReplicaContext:
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
     predecessor_end: Callable[[ReplicaPlan], trio.Event | None] = lambda _: None  # of a replica that must end first
     s3_port: int = 0
+    ledger: Ledger | None = None  # None on an untrusted node
     services_socket: Path | None = None
     volumes: Callable[[], Volumes] | None = None  # None on an untrusted node
     images: Callable[[], Images] | None = None  # likewise

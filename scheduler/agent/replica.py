@@ -53,6 +53,7 @@ from scheduler.runtimes.procfs import boot_id, boottime
 from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S, Launch, Run, RunExit, RunFacts
 
 if TYPE_CHECKING:
+    from scheduler.agent.completion import Completion
     from scheduler.agent.container_launch import PreparedContainer
     from scheduler.agent.discovery import Discovery, Served
 
@@ -274,6 +275,8 @@ class Replica:
             await self._stay_complete()
         if run is None:
             await self._insist(self._create_record)
+            if (completion := self._completion()) is not None and await completion.is_work_done():
+                await self._stay_complete()
         while True:
             if run is None:
                 run = await self._insist(self._start)
@@ -306,6 +309,15 @@ class Replica:
             return False
         return (ended.reason, ended.code) == ("exited", 0) and (was_healthy or not self.plan.must_listen)
 
+    def _completion(self) -> Completion | None:
+        """Return the means to remember a completion beyond this replica, if it is a compose service that may end."""
+        container, ledger = self.plan.container, self._around.ledger
+        if container is None or not container.project or not container.may_complete or ledger is None:
+            return None
+        from scheduler.agent.completion import Completion
+
+        return Completion(self.plan, self._folder, ledger)
+
     async def _has_completed_earlier(self) -> bool:
         """Return whether the replica completed under an earlier daemon, or while none was running."""
         if self._record is None or self.plan.container is None:
@@ -320,14 +332,21 @@ class Replica:
     async def _stay_complete(self) -> None:
         """Record the completion, and wait to be retired. The replica counts as healthy, and has no port."""
         assert self._record is not None
-        if not self._record.is_complete:
+        completion = self._completion()
+        is_server = completion is not None and await completion.was_server(self._record.run_id)
+        if is_server:
+            await self._note("exited with status 0; it starts again with its node, or at once with `restart: always`")
+        elif not self._record.is_complete:
             self._record = record = replace(self._record, is_complete=True)
             await self._insist(lambda: trio.to_thread.run_sync(replica_files.write_record, self._folder, record))
             await self._note("completed; it is not restarted, because `restart.policy` is on-failure")
         await release_volumes(self._around, self.plan.app)
         await self._insist(self._clear_container)
+        is_settled = completion is None or is_server or await completion.try_to_record()
         self._remark = ReplicaRemark.COMPLETED
         self._tell(ReplicaHealth.HEALTHY, "completed with exit status 0")
+        if completion is not None and not is_settled:
+            await completion.record_later()
         await trio.sleep_forever()
 
     async def _clear_container(self) -> None:
@@ -506,6 +525,8 @@ class Replica:
             nursery.start_soon(end_after, monitor.check_health)
             nursery.start_soon(watch_disk)
             nursery.start_soon(monitor.watch_memory)
+            if (completion := self._completion()) is not None:
+                nursery.start_soon(completion.watch_ports, run.facts.run_id)
             nursery.start_soon(self._limits.renew, run)
         if run.facts.exit is None:
             self._tell(ReplicaHealth.UNHEALTHY, f"restarting: {why[0]}")

@@ -156,6 +156,7 @@ class Runner:
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
             s3_port=config.s3_port,
+            ledger=ledger,
             services_socket=config.services_socket,
             allowance=config.allowance,
             rng=rng,

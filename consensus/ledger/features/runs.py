@@ -19,6 +19,7 @@ from consensus.ledger.apply_apps import put_release, restore_release
 from consensus.ledger.ledger_entries import Done, ForPart, PutRelease, Result
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
 from consensus.ledger.records import App, Release
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
@@ -105,6 +106,10 @@ class AppRuns:
     released: tuple[int, ...] = ()  # releases whose release command succeeded
     slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # the latest used slots of each job, last used job last
     restart_index: int = 0  # replicas assigned before this entry are replaced
+    completed: tuple[tuple[int, int], ...] = added(31, ())  # since then; each a release and an assignment's index
+
+    def count_completed(self, release: int) -> int:
+        return sum(number == release for number, _ in self.completed)
 
     def release_runs(self, release: int) -> list[RunRecord]:
         """Return the attempts to run a release's pre-rollout command, oldest first. Only the last can have started."""
@@ -196,6 +201,16 @@ class RestartApp:
     app: str
 
 
+@RUNS.message("runs.complete", level=31)
+@dataclass(frozen=True, slots=True)
+class CompleteReplica:
+    """The Raft entry that records that a replica has done its work, which a replacement must not repeat."""
+
+    app: str
+    release: int
+    assignment_index: int
+
+
 @RUNS.message("runs.switch")
 @dataclass(frozen=True, slots=True)
 class SwitchApp:
@@ -230,6 +245,7 @@ class RestoreRelease:
     is_released: bool  # its release command had succeeded
     slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # as in `AppRuns`
     is_stopped: bool = False
+    completed: int = added(31, 0)  # the number of its replicas that had completed
 
 
 @RUNS.message("runs.snapshot", version=2, upgrades={1: lambda fields: [*fields, []]})
@@ -240,7 +256,7 @@ class RunsSnapshot:
     stops: tuple[LastStop, ...] = ()  # by name
 
 
-RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | SwitchApp | ReplaceRelease | RestoreRelease
+RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | CompleteReplica | SwitchApp | ReplaceRelease | RestoreRelease
 
 
 def for_runs(change: RunChange) -> ForPart:
@@ -303,9 +319,11 @@ class Runs:
             case RestartApp(app=app):
                 if app not in self._facts().apps:
                     return missing(f"no app {app}")
-                self._apps[app] = replace(self.of(app), restart_index=context.index)
+                self._apps[app] = replace(self.of(app), restart_index=context.index, completed=())
                 self.on_event(context, "app.restarted", f"restarting the replicas of {app}")
                 return done(str(context.index))
+            case CompleteReplica():
+                return self._complete(change)
             case SwitchApp():
                 return self._switch(change, context)
             case ReplaceRelease():
@@ -330,6 +348,17 @@ class Runs:
         removed.sort(key=lambda each: (each.slots[-1][1][-1], each.app))
         for each in removed[:-REMOVED_APPS_KEPT]:
             del self._apps[each.app]
+
+    def _complete(self, entry: CompleteReplica) -> Result:
+        facts, known = self._facts(), self.of(entry.app)
+        release = facts.releases.get((entry.app, entry.release))
+        if release is None:
+            return missing(f"no release {entry.release} of {entry.app}")
+        is_needed = known.count_completed(entry.release) < max(1, facts.apps[entry.app].replicas)
+        if is_needed and entry.assignment_index > known.restart_index:
+            kept = {each for each in known.completed if (entry.app, each[0]) in facts.releases}
+            self._store(replace(known, completed=tuple(sorted({*kept, (entry.release, entry.assignment_index)}))))
+        return done()
 
     def _switch(self, entry: SwitchApp, context: Context) -> Result:
         name = entry.app
@@ -368,7 +397,8 @@ class Runs:
                 self._stops[name] = LastStop(name, context.index)
             self.on_event(context, "app.restored", f"restored {name} with release {number} from a backup")
         released = (*known.released, number) if entry.is_released else known.released
-        self._store(replace(known, attempted=max(known.attempted, number), released=released))
+        completed = (*known.completed, *[(number, 0)] * entry.completed)
+        self._store(replace(known, attempted=max(known.attempted, number), released=released, completed=completed))
         return done()
 
     def _place(self, entry: PlaceRun, context: Context) -> Result:

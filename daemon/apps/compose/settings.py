@@ -95,11 +95,15 @@ class SettingsReader:
         return True
 
     def _restart(self) -> Settings:
-        """Read whether exit status 0 ends the service. Without the key it does not, so that it survives a reboot."""
+        """Read whether exit status 0 ends the service. Without the key it does, unless the service publishes a port."""
         policy = self._service.at("deploy").at("restart_policy")
         keys.RESTART_POLICY.check(policy, self._report, self._name)
         node = policy.get("condition") or self._service.get("restart")
-        if node is None or node.text() in ("", "always", "unless-stopped", "any"):
+        if node is None or not node.text():
+            if self._service.at("ports").value:
+                return {}
+            node = self._service.made("no")
+        if node.text() in ("always", "unless-stopped", "any"):
             return {}
         if not re.fullmatch(r"no|none|false|on-failure(:[0-9]+)?", node.text().lower()):
             self._report.note(node.place, f"{node.key} has an unknown value, so the service is always restarted")

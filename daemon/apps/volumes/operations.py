@@ -28,7 +28,7 @@ from consensus.ledger.features.volume_records import (
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.repositories import FOR_CONTAINERS
 from daemon.apps.volumes.snapshots import Snapshots
-from gossip.record import ReplicaHealth, ReplicaStage
+from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaStage
 from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError
 from scheduler.volumes.contents import Place
 from scheduler.volumes.folders import Pending
@@ -204,7 +204,8 @@ class Operations:
         reports = [each for each in self._context.runner.reports() if each.app == app]
         if failed := [each for each in reports if each.health is ReplicaHealth.FAILED or each.restarts >= ATTEMPTS]:
             raise FailedError(f"{app} cannot start on the target", why=failed[0].detail)
-        return any(each.stage is ReplicaStage.WAITING_FOR_VOLUMES for each in reports)
+        is_waiting = any(each.stage is ReplicaStage.WAITING_FOR_VOLUMES for each in reports)
+        return is_waiting or any(each.remark is ReplicaRemark.COMPLETED for each in reports)
 
 
 async def _note_pending(place: Place, *, has_files: bool, is_foreign: bool) -> None:

@@ -39,6 +39,7 @@ def _app(state: LedgerState, app: App) -> dict[str, Any]:
 def _release(state: LedgerState, release: Release) -> dict[str, Any]:
     runs = state.runs.of(release.app)
     run, is_released = runs.release_run(release.number), release.number in runs.released
+    completed = runs.count_completed(release.number)
     return {
         "number": release.number,
         "bundle": release.bundle,
@@ -48,6 +49,7 @@ def _release(state: LedgerState, release: Release) -> dict[str, Any]:
         "created_ms": release.created_ms,
         "is_released": is_released,
         "released_ms": run.ended_ms if run and is_released else 0,
+        **({"completed": completed} if completed else {}),
     }
 
 

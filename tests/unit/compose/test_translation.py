@@ -161,7 +161,8 @@ def test_udp_ports_get_no_url_and_may_share_a_number_with_another_service() -> N
 
 
 def test_a_service_without_ports_has_no_url_and_need_not_listen() -> None:
-    assert web("expose: [80]").text.splitlines()[2:] == ["image: nginx", "kind: service", "uses:", "  web: blog-web"]
+    lines = web("expose: [80]\nrestart: always").text.splitlines()
+    assert lines[2:] == ["image: nginx", "kind: service", "uses:", "  web: blog-web"]
 
 
 def test_two_services_cannot_publish_one_port() -> None:
@@ -293,10 +294,14 @@ def test_no_error_shows_the_value_of_a_variable_wherever_it_stands(value: str) -
         ("restart: on-failure:3", True),
         ("restart: always\ndeploy: {restart_policy: {condition: none}}", True),
         ("restart: unless-stopped", False),
-        ("user: app", False),
+        ("user: app", True),
+        ("ports: [80:80]", False),
+        ("ports: [80:80]\nrestart: no", True),
     ],
 )
-def test_only_an_explicit_restart_policy_lets_a_service_complete(keys: str, may_complete: bool) -> None:
+def test_a_service_may_complete_unless_it_is_always_restarted_or_publishes_a_port(
+    keys: str, may_complete: bool
+) -> None:
     assert translated(service(keys)).apps[0].manifest.container.may_complete == may_complete
 
 

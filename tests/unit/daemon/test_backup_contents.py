@@ -52,7 +52,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     Release: ("app number bundle bundle_bytes manifest manifest_text created_ms", {"holders": NODES}),
     ApiToken: ("token_id name secret_hash scopes created_ms expires_ms user", {"is_session": "users sign in again"}),
     SecretRecord: ("name ciphertext updated_ms", {"generation": DERIVED}),
-    AppRuns: ("app released slots", {"runs": HISTORY, "attempted restart_index": DERIVED}),
+    AppRuns: ("app released slots completed", {"runs": HISTORY, "attempted restart_index": DERIVED}),
     VaultSnapshot: ("retired header entries", {"version": DERIVED}),
     DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
     Domain: ("name app by_command redirect is_hooks is_dashboard is_inside", {"index": DERIVED}),

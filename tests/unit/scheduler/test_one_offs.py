@@ -9,6 +9,7 @@ import pytest
 from consensus.ledger.features.runs import (
     RUNS_KEPT_PER_JOB,
     ClaimRun,
+    CompleteReplica,
     EndRun,
     RestartApp,
     RunRecord,
@@ -194,6 +195,18 @@ def test_the_plan_shows_the_release_command_before_the_replicas(cluster: Cluster
     steps = forecast_deploy(replace(cluster.view(), wall_ms=0), MIGRATING).steps
     assert [step.sign for step in steps] == ["~", "+", "+", "-", "+", "-"]
     assert steps[1].text.startswith("the release command on n")
+
+
+def test_each_replica_completes_once_until_its_app_is_restarted(cluster: Cluster) -> None:
+    deploy(cluster, WEB)
+    first, second = (each.index for each in cluster.facts.assignments.values())
+    for index, count in ((first, 1), (first, 1), (second, 2), (second + 1, 2)):
+        assert cluster.say(for_runs(CompleteReplica("web", 1, index)))
+        assert cluster.runs.of("web").count_completed(1) == count
+    assert not cluster.say(for_runs(CompleteReplica("web", 2, first)))
+    assert cluster.say(for_runs(RestartApp("web")))
+    assert cluster.say(for_runs(CompleteReplica("web", 1, first)))  # a late entry of a replaced replica
+    assert cluster.runs.of("web").completed == ()
 
 
 def test_a_restart_replaces_the_replicas_one_by_one_without_a_release(cluster: Cluster) -> None:

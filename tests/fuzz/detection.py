@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import random
 import re
+from contextlib import suppress
 
 from daemon.apps.detection.container_app import ComposeFound
+from daemon.apps.detection.data_volumes import may_get_volumes, with_data_volumes
 from daemon.apps.detection.detect import detect
 from daemon.apps.detection.env_example import read_example
+from daemon.apps.detection.project import Project
 from mesh.errors import ManifestError, UsageError
 from scheduler.manifest.manifest_reader import parse as parse_manifest
 
@@ -15,6 +18,7 @@ EXAMPLES = (
     b"Procfile\nweb: gunicorn app:app\nworker: python work.py\0requirements.txt\nflask\nredis\0.env.example\nA=b",
     b'client/package.json\n{"scripts": {"build": "vite build"}, "devDependencies": {"vite": "5"}}\0client/index.html\n'
     b'\0server/package.json\n{"scripts": {"start": "node index.js"}, "dependencies": {"mongoose": "8"}}',
+    b"Dockerfile\nFROM python\nWORKDIR /app\nENV DB=data/a.db\nCOPY . .\nVOLUME /up\0db.py\nsqlite3.connect(env['DB'])",
 )
 WORDS = (
     b"\n", b"\0", b'"', b"'", b"`", b"\\", b"{", b"}", b"[", b"]", b"(", b"$", b"${", b" && ", b";", b"../", b"/",
@@ -47,6 +51,11 @@ def parse(raw: bytes) -> None:
         return
     assert found["manifest"] and not found["wanted"]
     try:
-        assert parse_manifest(found["manifest"]).name == "shop"
+        manifest = parse_manifest(found["manifest"])
     except ManifestError as error:  # the project's own mistake, such as a command that is too long
         assert "YAML" not in error.what, found["manifest"]
+        return
+    assert manifest.name == "shop"
+    if may_get_volumes(manifest):
+        with suppress(UsageError):
+            with_data_volumes(Project(texts, texts), manifest, {}, 1)

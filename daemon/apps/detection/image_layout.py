@@ -107,4 +107,4 @@ def _apply(layout: ImageLayout, script: Script, step: Instruction, copies: list[
     elif step.keyword == "RUN":
         for command in re.split(r"&&|;", step.rest):
             if not _PREPARES_FOLDER.match(command):
-                layout.filled += [layout.absolute(word) for word in re.findall(r"[\w.-]*/[\w./-]*", command)]
+                layout.filled += [layout.absolute(word) for word in re.findall(r"[\w./-]+", command) if "/" in word]

@@ -56,11 +56,9 @@ _UPLOADS = re.compile(
 _SAVES_UPLOAD = re.compile(r"\.(?:save|mv)\((?!\))")
 _REMOTE_STORAGE = re.compile(r"boto3|storages\.backends|cloudinary|aws-sdk|multer-s3|\bminio\b|google.cloud.storage")
 _STORAGE_NAME = r"S3|AWS|BUCKET|CLOUDINARY|MINIO|SPACES|R2_|GCS|GS_|AZURE|STORAGE"
-_STORAGE_CONDITION = re.compile(
-    rf"(?im)\bif\b[^\n]{{0,200}}?(?:{_STORAGE_NAME})|(?:{_STORAGE_NAME})\w*+[^\n]{{0,40}} \? "
-)
-_STORAGE_KEY = re.compile(rf"\w*(?:{_STORAGE_NAME}|GOOGLE_APPLICATION)\w*")
-_STORAGE_SWITCH = re.compile(rf"(?:\w+_)?(?:USE|ENABLE)_(?:{_STORAGE_NAME})\w*|\w*(?:{_STORAGE_NAME})_ENABLED")
+_STORAGE_CONDITION = re.compile(rf"(?im)\bif\b[^\n]{{0,200}}?(?:{_STORAGE_NAME})|(?:{_STORAGE_NAME})[^\n]{{0,80}} \? ")
+_STORAGE_KEY = re.compile(rf"{_STORAGE_NAME}|GOOGLE_APPLICATION")
+_STORAGE_SWITCH = re.compile(rf"(?:USE|ENABLE)_(?:{_STORAGE_NAME})|(?:{_STORAGE_NAME})_ENABLED")
 _DJANGO_REMOTE = re.compile(
     r"""(?m)^(?:DEFAULT_FILE_STORAGE *= *|STORAGES *= *\{[\s\S]{0,400}?["']default["']: *\{\s*+["']BACKEND["']: *)"""
     r"""["'](?!django\.)[\w.]+["'](?! *if\b)"""
@@ -206,7 +204,7 @@ class Search:
                 return True
         if not runtime.has_database:
             return False
-        for name in re.findall(r'(\w+)="?\$\{?(?:FREECLOUD_DB_|DATABASE_URL)', runtime.command):
+        for name in re.findall(r'\b(\w++)="?\$\{?(?:FREECLOUD_DB_|DATABASE_URL)', runtime.command):
             if self._has(_word(name)):
                 return True
         file = self._has(_READS_URL) or self._has(re.compile(r"django\.db\.backends\.(postgresql|mysql)"))
@@ -222,9 +220,9 @@ class Search:
         if not self._has(_STORAGE_CONDITION) and not self._has(_word("MEDIA_ROOT")):
             return True
         given = {name: (value or "").lower() for name, value in self._variables.items() if value != ""}
-        if switches := [value for name, value in given.items() if _STORAGE_SWITCH.fullmatch(name)]:
+        if switches := [value for name, value in given.items() if _STORAGE_SWITCH.search(name)]:
             return any(value not in ("false", "0", "no", "off") for value in switches)
-        return any(_STORAGE_KEY.fullmatch(name) and value != "local" for name, value in given.items())
+        return any(_STORAGE_KEY.search(name) and value != "local" for name, value in given.items())
 
     def _has_unused_media_root(self) -> bool:
         """Return whether a Django project has that setting only as boilerplate."""

@@ -21,7 +21,7 @@ from daemon.apps.compose.plan import EXTERNAL_PREFIX, Facts, PlannedApp
 from daemon.apps.compose.problems import ComposeError
 from daemon.apps.compose.project import MountKind
 from daemon.apps.compose.translation import translate
-from daemon.apps.source.compose_folder import LocalProject, load_folder
+from daemon.apps.source.compose_folder import LocalProject, identity_field, load_folder
 from daemon.client import Client, segment
 from mesh.errors import EXIT_STATUS, FreecloudError, MissingError, UsageError
 
@@ -76,6 +76,7 @@ def _load(options: argparse.Namespace, folder: Path, files: Sequence[Path]) -> L
 def _deploy(options: argparse.Namespace, local: LocalProject) -> int:
     client = client_of(options)
     request = local.request | {"folders": _given_choices(options, local), "prune": options.prune}
+    request |= identity_field(client, local)
     request |= {"pull": True} if options.pull else {}
     request |= {"detach_data": True} if options.detach_data else {}
     host = HostFolders(options, client, local)

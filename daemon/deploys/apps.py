@@ -14,6 +14,7 @@ from daemon.deploys.order import DeployOrder
 from daemon.deploys.removed.reuse import draft_app, draft_program
 from daemon.deploys.steps.checks import check_draft, require_mounts
 from daemon.deploys.steps.consent import check_data_kept
+from daemon.deploys.steps.ownership import Claim, check_same_project, with_identity
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -48,6 +49,7 @@ class Deployment:
     settings: Mapping[str, str] = field(default_factory=dict)  # new stored settings of such an app
     joining: Joining | None = None  # see `with_main_app`
     pull: bool = False  # ask the registry, although the app has volumes and an image for its reference
+    claim: Claim = field(default_factory=Claim)
 
 
 def described_commit(author: str, subject: str, repository: str = "") -> Commit:
@@ -97,6 +99,7 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
     require_own_manifest(caller.principal, deployment.manifest)
     deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
     if (installed := deployment.installed) is None:
+        await check_same_project(services, caller.principal, deployment.manifest, deployment.claim, deadline=deadline)
         draft = await draft_app(services, deployment.manifest, deployment.unedited, deadline=deadline)
     else:
         file, settings = deployment.manifest, deployment.settings
@@ -119,6 +122,8 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
         from daemon.deploys.steps.app_limits import check_images
 
         await check_images(services, caller.principal, draft.manifest, deployment.bundle, deployment.images)
+    if installed is None:
+        draft = await with_identity(services, draft, deployment.claim.identity)
     manifest = replace(draft.manifest, origin=deployment.origin, commit=deployment.commit)
     return replace(draft, manifest=manifest, joining=deployment.joining)
 

@@ -11,6 +11,7 @@ from daemon.apps.git.follow_store import mesh_id_of, put_follow, read_follow
 from daemon.apps.git.following import SHORT, Attempt, Follow
 from daemon.apps.git.preparing import Prepared, prepare
 from daemon.apps.git.source import GitSource, parse_remote
+from daemon.apps.projects.origin import read_identity
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.apps import Deployment, deploy, deploy_in_order, described_commit, first_draft, with_main_app
@@ -19,6 +20,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import STAGES, Work, show_progress
 from daemon.deploys.order import DeployOrder
 from daemon.deploys.steps.app_limits import has_left_repository
+from daemon.deploys.steps.ownership import Claim
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -93,7 +95,8 @@ async def _deploy(
         await emit(deploy_line(shown, None, f"packing commit {commit[:SHORT]}"))
         prepared = await prepare(services, checkout, source, request.name, request.secrets)
     await emit(deploy_line(shown, None, f"packing commit {commit[:SHORT]}", output=prepared.notes))
-    deployment = replace(_deployment(source, commit, prepared), refresh=request.refresh, front_page=request.front_page)
+    deployment = _deployment(source, commit, prepared, is_named=bool(request.name))
+    deployment = replace(deployment, refresh=request.refresh, front_page=request.front_page)
     deployment = with_main_app(services, caller.principal, replace(deployment, pull=request.pull))
     source = source if deployment.joining is None else replace(source, process="")  # the main app follows the branch
     must_follow, first = request.follow, 0
@@ -115,11 +118,13 @@ async def _deploy(
     await deploy_in_order(services, caller, deployment, draft, order, follow_once_created)
 
 
-def _deployment(source: GitSource, commit: str, prepared: Prepared) -> Deployment:
+def _deployment(source: GitSource, commit: str, prepared: Prepared, *, is_named: bool) -> Deployment:
     described = described_commit(prepared.author, prepared.subject, parse_remote(source.url).url)
     origin = Origin(commit, is_dirty=False)
     unedited = None if prepared.unedited is None else AppYaml(prepared.unedited)
-    return Deployment(AppYaml(prepared.manifest), prepared.bundle, unedited=unedited, origin=origin, commit=described)
+    claim = Claim(read_identity({"identity": prepared.identity}), may_replace=is_named)
+    file = AppYaml(prepared.manifest)
+    return Deployment(file, prepared.bundle, unedited=unedited, origin=origin, commit=described, claim=claim)
 
 
 async def _follow(
@@ -158,7 +163,7 @@ class BranchDeployer:
     ) -> DeployLine:
         services, caller = self._services, Caller(for_app("the followed repository", app))
         origin = Origin(commit, is_dirty=False, accepted_at=services.ledger.state.applied)
-        deployment = replace(_deployment(source, commit, prepared), origin=origin, guard=guard)
+        deployment = replace(_deployment(source, commit, prepared, is_named=True), origin=origin, guard=guard)
         services.headroom.check_addition()
         draft = await first_draft(services, caller, deployment)
         return await self._run(app, lambda emit: deploy(services, caller, deployment, draft, emit))

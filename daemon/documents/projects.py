@@ -138,6 +138,7 @@ class Projects(TypedDict):
     """A list of all compose projects."""
 
     projects: list[ProjectSummary]  # Sorted by name
+    checks_identity: NotRequired[bool]  # True: a deploy takes `identity`; absent in 0.3.0
 
 
 class ProjectService(AppSummary):

@@ -435,7 +435,8 @@ def test_a_token_cannot_get_back_access_through_a_rollback(node, server):
     old.commit(site("kept"))
     new.commit(site("kept", "domains: [kept.test]\n"))
     ok(node, "deploy", old.url)
-    ok(node, "deploy", new.url)
+    assert "deployed from another project" in node.run("deploy", new.url).err
+    ok(node, "deploy", new.url, "--name", "kept")
     token = ok(node, "auth", "tokens", "create", "--app", "kept").strip()
 
     def as_token(*words):

@@ -18,6 +18,7 @@ from daemon.deploys import removal
 from daemon.deploys.plans import Source, plan_deploy
 from daemon.deploys.restarts import follow_restarts
 from daemon.deploys.steps.domains import check_domains
+from daemon.deploys.steps.ownership import check_same_project, claim_in
 from daemon.deploys.steps.rollouts import survival_if_relevant
 from daemon.deploys.stopping import stop
 from daemon.deploys.views.apps import app_document, app_summary
@@ -47,7 +48,7 @@ from scheduler.distances import describe_distances
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.service import parse_manifest
 
-MANIFEST = schema(("manifest",), manifest="string")
+MANIFEST = schema(("manifest",), manifest="string", identity="object", replace="boolean")
 PLAN = schema(
     ("manifest",),
     manifest="string",
@@ -115,8 +116,11 @@ async def why_app(call: Call) -> AppReasons:
 
 async def check_manifest(call: Call) -> CheckedManifest:
     """The one parser's verdict, before the caller packs anything."""
-    text = (await json_of(call, MANIFEST))["manifest"]
+    wanted = await json_of(call, MANIFEST)
+    text = wanted["manifest"]
     manifest = parse_manifest(text)
+    deadline = None if call.services.ledger.leader is None else change_deadline(call.services)  # it needs no quorum
+    await check_same_project(call.services, call.principal, AppYaml(text), claim_in(wanted), deadline=deadline)
     if not call.principal.app:  # the error would name another app
         await check_domains(call.services, manifest, text)
     return {
@@ -125,6 +129,7 @@ async def check_manifest(call: Call) -> CheckedManifest:
         "replicas": manifest.replicas,
         "stores_settings": True,
         "stores_commits": True,
+        "checks_identity": True,
     }
 
 

@@ -14,6 +14,7 @@ from daemon.api.operations import Call, Operation
 from daemon.deploys.apps import Deployment, described_commit
 from daemon.deploys.caller import Caller
 from daemon.deploys.settings import SettingsChange, plan_change
+from daemon.deploys.steps.ownership import claim_in
 from daemon.documents.apps import DeployLine, SettingsPlan
 from daemon.documents.system import Jobs
 from daemon.web.answers import LINES, Lines
@@ -34,6 +35,8 @@ DEPLOY = schema(
     dirty="boolean",
     author="string",
     subject="string",
+    identity="object",
+    replace="boolean",
     no_page_check="boolean",
     detach_data="boolean",
 )
@@ -61,6 +64,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     commit = described_commit(wanted.get("author") or "", wanted.get("subject") or "")
     deployment = Deployment(file, wanted.get("bundle"), images, unedited, origin, refresh, commit)
     deployment = replace(deployment, front_page=front_page_in(wanted), pull=bool(wanted.get("pull")))
+    deployment = replace(deployment, claim=claim_in(wanted))
     return JobProgress(call, await call.services.deploys.deploy_app(caller_of(call, wanted), deployment))
 
 

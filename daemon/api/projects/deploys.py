@@ -11,7 +11,7 @@ from daemon.api.operations import Call
 from daemon.api.projects.routes import DEPLOY
 from daemon.apps.compose.plan import FolderUse
 from daemon.apps.compose.sources import PathKind
-from daemon.apps.projects.origin import FOLDER_ID
+from daemon.apps.projects.origin import Identity, read_identity, read_ids
 from daemon.deploys.projects.plans import plan_deploy
 from daemon.deploys.projects.requests import ProjectDeployment
 from daemon.documents.projects import ProjectLine, ProjectPlan
@@ -34,9 +34,9 @@ async def plan_project(call: Call) -> ProjectPlan:
 def _read(wanted: dict[str, Any]) -> ProjectDeployment:
     contents = {path: text.encode() for path, text in strings_of(wanted, "texts").items()}
     contents |= {path: decode_base64(text, "binaries") for path, text in strings_of(wanted, "binaries").items()}
-    ids = tuple(wanted.get("folder_ids") or ())
-    if not all(map(FOLDER_ID.fullmatch, ids)):
-        raise UsageError("field 'folder_ids' has an invalid value", why="an id has 16 lowercase hexadecimal digits")
+    identity, ids = read_identity(wanted), read_ids(wanted.get("folder_ids") or [], "folder_ids")
+    if identity is None and ids:
+        identity = Identity(ids=ids)
     return ProjectDeployment(
         folder=wanted.get("folder") or "",
         name=wanted.get("name") or "",
@@ -54,7 +54,7 @@ def _read(wanted: dict[str, Any]) -> ProjectDeployment:
         prune=bool(wanted.get("prune")),
         pull=bool(wanted.get("pull")),
         may_detach=bool(wanted.get("detach_data")),
-        folder_ids=ids,
+        identity=identity,
         without=wanted.get("without") or (),
         checks_pages=not wanted.get("no_page_check"),
     )

@@ -42,7 +42,8 @@ LOCK_WAIT_S = 60.0
 
 async def list_projects(call: Call) -> Projects:
     projects = all_projects(call.services.ledger.state)
-    return {"projects": [_summary(call.services, name, apps) for name, apps in projects.items()]}
+    summaries = [_summary(call.services, name, apps) for name, apps in projects.items()]
+    return {"projects": summaries, "checks_identity": True}
 
 
 async def show_project(call: Call) -> Project:

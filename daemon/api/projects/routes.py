@@ -23,6 +23,7 @@ DEPLOY = schema(
     bundle="string",
     folder="string",
     folder_ids="string[]",
+    identity="object",
     name="string",
     files="string[]",
     env_files="string[]",

@@ -52,7 +52,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
         raise FailedError("cannot read the checkout", why=_relative(str(error))) from error
     texts = {"manifest": request["manifest"], "unedited": request.get("unedited_manifest")}
     commit = {"author": request.get("author", ""), "subject": request.get("subject", "")}
-    return {"result": {**texts, **commit, "bundle": request.get("bundle")}}
+    return {"result": {**texts, **commit, "bundle": request.get("bundle"), "identity": request["identity"]}}
 
 
 def _adopt(top: Path, job: dict[str, Any], warn: Warn) -> None:

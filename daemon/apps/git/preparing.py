@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 from dataclasses import asdict, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -34,6 +34,7 @@ class Prepared:
     author: str
     subject: str
     notes: list[str] = field(default_factory=list)  # what `freecloud deploy` would have printed
+    identity: dict[str, Any] | None = None  # the field of that name in a deploy
 
 
 async def prepare(

@@ -13,7 +13,7 @@ from daemon.apps.compose.loading import default_files, load
 from daemon.apps.compose.names import project_name
 from daemon.apps.compose.problems import EVERY_OPTIONAL
 from daemon.apps.compose.sources import FILE_BYTES_MAX, PathKind, Recorder
-from daemon.apps.source.identity import project_ids
+from daemon.apps.source.identity import identity_of, project_ids
 from daemon.client import Client
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
@@ -98,6 +98,14 @@ def load_folder(
     if project.without:
         request["without"] = [*project.without]
     return LocalProject(root, project, request | _recorded(recorder))
+
+
+def identity_field(client: Client, local: LocalProject) -> dict[str, Any]:
+    """Return the request's field `identity`, unless the node is of 0.3.0 and would refuse it."""
+    if not client.get("/v1/projects").get("checks_identity"):
+        return {}
+    folder = local.root / local.project.folder
+    return {"identity": identity_of(folder, folder)}
 
 
 def _name(root: Path, path: Path, named: dict[str, Path]) -> str:

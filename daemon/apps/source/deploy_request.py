@@ -13,6 +13,7 @@ from daemon.apps.detection.stored_settings import stored_settings
 from daemon.apps.source.app_secrets import set_app_secrets
 from daemon.apps.source.container_manifest import apply_flags, container_keys
 from daemon.apps.source.deployed_app import check_database_kept, compose_project_of, find_app, own_secrets
+from daemon.apps.source.identity import identity_of
 from daemon.apps.source.manifest_file import asks_for_database, renamed, warn_of_unused_files
 from daemon.apps.source.options import DeployOptions
 from daemon.apps.source.uploads import upload_source
@@ -72,15 +73,22 @@ class DeployRequest:
             source=self.source,
             has_archives=given.has_archives,
         )
+        self._claim: dict[str, Any] = {}
+        if checked.get("checks_identity"):  # a node of 0.3.0 refuses these fields
+            is_image = given.path is None and bool(options.image or given.has_archives)
+            identity = {} if is_image else identity_of(given.folder, self.source)
+            self._claim = {"identity": identity, "replace": bool(options.name)}
 
     def check(self, ask: Ask | None = None) -> None:
-        """Warn of likely mistakes, and refuse to move the app to another database.
+        """Warn of likely mistakes, and refuse to replace another project's app or to move the app to another database.
 
         Args:
             ask: Gets values for the variables that a new app lacks from the user.
         """
         client, options, warn = self._client, self._options, self._reporter.warn
         path, values, text = self._given.path, self._given.values, self.texts["manifest"]
+        if self._claim and not options.name:
+            client.post("/v1/apps/check", {"manifest": text, **self._claim})
         was_found = path is not None and not options.has_manifest_flag
         if was_found and (project := compose_project_of(client, self._given.folder, options.name)):
             warn(f"deploying {path}; to update the compose project {project} instead, add --compose")
@@ -147,7 +155,7 @@ class DeployRequest:
             images: The digests of the images that the caller has uploaded, which replace a build on a node.
         """
         options, folder, container = self._options, self._given.folder, self.container
-        body: dict[str, Any] = {**self.texts}
+        body: dict[str, Any] = {**self.texts, **self._claim}
         if container is not None and images:
             body["images"] = [*images]
             container = {key: value for key, value in container.items() if key != "dockerfile"}

@@ -41,11 +41,15 @@ def names_external_database(values: Mapping[str, str]) -> bool:
 
 def foreign_origin(app: App | None, folder: Path) -> str:
     """Say where an app came from, unless it is absent or was detected in this project."""
-    from daemon.apps.source.identity import project_ids
+    from daemon.apps.source.identity import folder_ids
 
-    if app is None or app["project"] in project_ids(folder):
+    if app is None:
         return ""
-    return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"
+    if not app["project"]:
+        return "it was deployed from a manifest"
+    if {app["project"], *app.get("project_ids", ())}.isdisjoint(folder_ids(folder)):
+        return "it was deployed from another project"
+    return ""
 
 
 def check_same_project(app: App | None, folder: Path) -> None:
@@ -53,7 +57,7 @@ def check_same_project(app: App | None, folder: Path) -> None:
     if app is not None and (why := foreign_origin(app, folder)):
         name = app["name"]
         hint = f"choose another name with `--name OTHER`, or replace that app with `--name {name}`"
-        raise ConflictError(f"an app named {name} already exists", why=why, hint=hint)
+        raise ConflictError(f"an app named {name} already exists", why=why, hint=hint, code="app.other-project")
 
 
 def deployed_processes(client: Client, found: Detection, folder: Path) -> list[str]:

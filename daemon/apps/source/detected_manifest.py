@@ -27,7 +27,7 @@ from daemon.apps.source.deployed_app import (
     postgres_obstacle,
 )
 from daemon.apps.source.detection import chooses, detect_folder, first_file, folder_name, project_errors_first, report
-from daemon.apps.source.identity import project_ids, with_project
+from daemon.apps.source.identity import with_project
 from daemon.apps.source.options import DeployOptions, dockerfile_in
 from daemon.base.reporting import LineReporter, Reporter
 from daemon.client import Client
@@ -55,7 +55,7 @@ def detected_manifest(
     names = app_names(folder_name(folder), name, process)
     with project_errors_first(folder, name, process, source):
         known = next(filter(None, (find_app(client, one) for one in names)), None)
-    own = known if known and known["name"] == names[0] and known.get("project") in project_ids(folder) else None
+    own = known if known and known["name"] == names[0] and not foreign_origin(known, folder) else None
     if source == AUTO and not options.detect and (own or (known and known["name"] == name)):
         source = source_of(known)
     detect = partial(

@@ -13,8 +13,7 @@ from daemon.apps.compose.translation import translate
 from daemon.apps.ports.publications import other_port_hint
 from daemon.apps.projects.archives import is_within
 from daemon.apps.projects.decisions import Handover, handovers
-from daemon.apps.projects.members import all_projects, current_manifests, current_text, removal_order
-from daemon.apps.projects.origin import check_same_folder
+from daemon.apps.projects.members import all_projects, current_manifests, removal_order
 from daemon.apps.projects.placement import try_placement
 from daemon.apps.projects.schedule import in_order
 from daemon.cluster.leader_wait import change_deadline
@@ -22,6 +21,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.requests import ProjectDeployment, ProjectRequest, load_request
 from daemon.deploys.removed.reuse import describe_reuse, draft_app
 from daemon.deploys.steps.checks import check_draft, volume_notices
+from daemon.deploys.steps.ownership import check_same_compose_project
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.views.container_limits import describe_limits
 from daemon.deploys.views.published import planned_ports
@@ -71,8 +71,8 @@ async def check_project(
         raise ConflictError(what, hint="choose another name with --name", code="catalog.name-taken")
     if any(each.processes or each.main_app for each in members.values()):
         raise ConflictError(f"{request.project.name} is an app with processes", hint="choose another name with --name")
-    if request.project.is_named_after_folder:
-        check_same_folder(request.project.name, [current_text(state, app) for app in members], request.folder_ids)
+    if request.identity is not None and not request.is_named:
+        await check_same_compose_project(services, request.project, members, request.identity)
     volumes = {app: [each.name for each in record.volumes] for app, record in state.volumes.apps.items()}
     shares, me = services.scheduler.shares(), state.members[services.identity.node_id].name
     facts = Facts(images or {}, volumes, current_manifests(state), request.folders, shares, me, request.host_paths)

@@ -101,7 +101,7 @@ class Preparation:
                 bundle = await self._part(frozenset(source for _, source in manifest.container.files))
             except FreecloudError as error:
                 raise about(planned, error) from error
-            text = with_origin(planned.text, request.folder_ids, current_text(services.ledger.state, planned.app))
+            text = with_origin(planned.text, request.identity, current_text(services.ledger.state, planned.app))
             is_changed = _is_changed(services, planned, manifest, bundle)
             prepared[service] = Prepared(
                 planned, manifest, bundle, is_changed, text, warning=self._warnings.get(service, "")

@@ -12,6 +12,7 @@ from daemon.apps.compose.loading import load
 from daemon.apps.compose.plan import FolderUse
 from daemon.apps.compose.sources import PathKind, RecordedSource, Recorder
 from daemon.apps.projects.archives import ArchiveSource
+from daemon.apps.projects.origin import Identity
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.records import read_record
@@ -41,7 +42,7 @@ class ProjectDeployment:
     uploads: Mapping[str, str] = field(default_factory=dict)
     images: Mapping[str, list[str]] = field(default_factory=dict)
     prune: bool = False
-    folder_ids: tuple[str, ...] = ()
+    identity: Identity | None = None
     checks_pages: bool = True
     without: Sequence[str] = ()
     host_paths: Mapping[str, str] = field(default_factory=dict)
@@ -61,9 +62,10 @@ class ProjectRequest:
     uploads: Mapping[str, str]  # ids by folder
     images: Mapping[str, list[str]]  # digests by service, for images that the client has built
     prune: bool
-    folder_ids: tuple[str, ...]  # those that the project's folder may have; a new release records the first
+    identity: Identity | None  # of the project's folder; new releases record it
     checks_pages: bool = True
     host_paths: Mapping[str, str] = field(default_factory=dict)  # see `Facts`
+    is_named: bool = False  # the user has named the project, so it may replace another
     pull: bool = False  # ask the registries, although the services have images for their references
     may_detach: bool = False  # see `Facts`
 
@@ -110,9 +112,10 @@ async def load_request(services: AppComponents, wanted: ProjectDeployment) -> Pr
         wanted.uploads,
         wanted.images,
         wanted.prune,
-        wanted.folder_ids,
+        wanted.identity,
         wanted.checks_pages,
         host_paths=wanted.host_paths,
+        is_named=bool(wanted.name),
         pull=wanted.pull,
         may_detach=wanted.may_detach,
     )

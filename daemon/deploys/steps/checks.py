@@ -13,7 +13,6 @@ from daemon.deploys.steps.domains import check_domains
 from daemon.web.auth import Principal
 from mesh.errors import ConflictError, ManifestError, UsageError
 from scheduler.manifest.manifest import Manifest
-from scheduler.shared_data import check_shared_data, sharing_notices
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -21,6 +20,8 @@ if TYPE_CHECKING:
 
 async def check_draft(services: AppComponents, principal: Principal, draft: Draft) -> None:
     """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
+    from scheduler.shared_data import check_shared_data
+
     if principal.app:
         from daemon.deploys.steps.app_limits import check_access
 
@@ -86,6 +87,8 @@ def stop_notices(services: AppComponents, draft: Draft) -> list[str]:
 
 def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     """Say what a release would do to the app's existing volumes, and which data it would begin to share."""
+    from scheduler.shared_data import sharing_notices
+
     notices = sharing_notices(services.ledger.state, draft.manifest)
     if {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
         notices += release_notices(current_view(services), draft.manifest)

@@ -10,6 +10,7 @@ from daemon.apps.autoscaling.settings import autoscale_settings
 from daemon.apps.domains.ownership import is_public
 from daemon.apps.networks.members import networks_of
 from daemon.apps.networks.status import describe_networks
+from daemon.apps.projects.origin import identity_in
 from daemon.apps.projects.processes import drift_warnings, running_processes
 from daemon.base.clock import when
 from daemon.cluster.member_status import observed
@@ -163,6 +164,8 @@ def app_document(services: AppComponents, name: str) -> App:
         "settings": [],  # the route fills these two, because what they show depends on the caller
         "removed_settings": [],
     }
+    if identity := identity_in(current.manifest_text):
+        document["project_ids"] = [*identity.ids, *identity.stamps]
     if found := findings_of(manifest):
         document["found"] = found
     if manifest.discards_files:

@@ -4,8 +4,9 @@ import { localProblem } from "./errors.js";
 import { ConflictError, DeployError, MissingError, outcomeUnknown, usage } from "./errorTree.js";
 import { type Call, type CallOptions, type Reply, route } from "./exchange.js";
 import { afterWrite, hadNoEffect, isNodeFailure, lastLine, type Mesh, type Send, WORK_TIMEOUT_MS } from "./mesh.js";
-import type { App, AppSecretsChanged, Bundle, DeployLine, Detection, Plan } from "./schema.js";
+import type { App, AppSecretsChanged, Bundle, CheckedManifest, DeployLine, Detection, Plan } from "./schema.js";
 import type { Detector } from "./source/detect.js";
+import { type Claim, claimOf, type Identity, OTHER_PROJECT } from "./source/identity.js";
 
 export interface RolloutOptions extends CallOptions {
   onProgress?: (line: DeployLine) => void;
@@ -79,10 +80,32 @@ export function planOf(mesh: Mesh, body: object, signal?: AbortSignal): Promise<
 /** Refuse to replace another project's app under a name that the caller did not choose. */
 export async function checkSameProject(node: Detector, name: string, ids: string[]): Promise<void> {
   const app = await node.findApp(name);
-  if (!app || ids.includes(app.project ?? "")) return;
+  if (!app || wasDetectedIn(app, ids)) return;
   const detail = `it was deployed from ${app.project ? "another project" : "a manifest"}`;
   const hint = `choose another name, or replace that app with { name: "${name}" }`;
-  throw new ConflictError(localProblem("conflict", `an app named ${name} already exists`, { detail, hint }));
+  throw new ConflictError(localProblem(OTHER_PROJECT, `an app named ${name} already exists`, { detail, hint }));
+}
+
+export function wasDetectedIn(app: App, ids: string[]): boolean {
+  return !!app.project && [app.project, ...(app.project_ids ?? [])].some((id) => ids.includes(id));
+}
+
+export function checkManifest(mesh: Mesh, body: object, signal?: AbortSignal): Promise<CheckedManifest> {
+  return mesh.json("POST", "/v1/apps/check", { body, isRead: true, signal });
+}
+
+/** Return the fields that identify the project. The node first refuses the app of another project. */
+export async function checkedClaim(
+  mesh: Mesh,
+  checked: CheckedManifest,
+  manifest: string,
+  identity: Identity,
+  options: DeployOptions,
+): Promise<Claim> {
+  if (!checked.checks_identity) return {}; // a node of 0.3.0 refuses these fields
+  const claim = claimOf(identity, !!options.name);
+  await checkManifest(mesh, { manifest, ...claim }, options.signal);
+  return claim;
 }
 
 export function deployGit(mesh: Mesh, { git, ...place }: GitSource, options: DeployOptions): Promise<DeployLine> {
@@ -107,8 +130,10 @@ export async function deployImage(
   const unedited = stored ? detected.replace(/^image: .*/m, () => `image: ${JSON.stringify(stored.value)}`) : detected;
   const manifest = port === undefined ? detected : `${detected.replace(/^port: .*\n/m, "")}port: ${port}\n`;
   const fields = manifest === unedited ? {} : { unedited_manifest: unedited };
+  const checked = await checkManifest(mesh, { manifest }, options.signal);
+  const claim = await checkedClaim(mesh, checked, manifest, {}, options);
   await planOf(mesh, { manifest, ...fields }, options.signal);
-  return release(mesh, { name, manifest, fields, warnings }, options);
+  return release(mesh, { name, manifest, fields: { ...fields, ...claim }, warnings }, options);
 }
 
 /** Without this header, the node finishes a deploy whose request was aborted. */

@@ -125,6 +125,26 @@ def test_the_local_socket_and_a_token_file_are_the_defaults(project, mesh, varia
     assert run(project, program, remote) == "n1\n"
 
 
+def test_a_project_is_recognized_as_the_command_does(js, mesh, tmp_path):
+    def site(name, page):
+        (tmp_path / name / "about").mkdir(parents=True)
+        (tmp_path / name / "app.yaml").write_text("name: known\nruntime: static\n")
+        (tmp_path / name / "about/index.html").write_text(page)
+        return tmp_path / name
+
+    assert mesh.nodes[0].run("deploy", str(site("first", "one"))).status == 0
+    moved = (tmp_path / "first").rename(tmp_path / "moved")
+    (moved / "about/index.html").write_text("two")
+    program = """
+    await assert.rejects(cloud.apps.deploy(process.env.OTHER), { code: "app.other-project" });
+    await cloud.apps.deploy(process.env.COPY);
+    await cloud.apps.deploy(process.env.MOVED);
+    await cloud.apps.deploy(process.env.OTHER, { name: "known" });
+    await cloud.apps.remove("known");
+    """
+    js(program, OTHER=str(site("other", "three")), COPY=str(site("copy", "one")), MOVED=str(moved))
+
+
 @pytest.mark.nightly
 def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     folder = write_app(tmp_path / "managed")

@@ -17,7 +17,7 @@ from daemon.apps.projects import lock
 from daemon.apps.projects.archives import ArchiveSource, copy_part, is_within
 from daemon.apps.projects.decisions import Handover, handovers, image_key, is_same_release
 from daemon.apps.projects.lock import ProjectLock
-from daemon.apps.projects.origin import with_origin
+from daemon.apps.projects.origin import Identity, with_origin
 from daemon.apps.projects.schedule import RECENT_S, Schedule, Step, in_order
 from mesh.errors import ConflictError, NoQuorumError, RefusedError, UsageError
 from scheduler.manifest.container_spec import Image
@@ -110,7 +110,7 @@ def test_a_service_is_unchanged_only_if_its_manifest_image_and_files_are() -> No
     app = App("shop-web", 1, 0, 1, ReleaseState.STABLE, "", 0, 1)
     assert is_same_release(app, release, built(TEXT), TEXT, "files")
     assert is_same_release(app, release, built(TEXT), f"# written differently\n{TEXT}", "files")
-    moved = replace(release, manifest_text=with_origin(TEXT, ["a" * 16], ""))
+    moved = replace(release, manifest_text=with_origin(TEXT, Identity(ids=("a" * 16,)), ""))
     assert is_same_release(app, moved, replace(built(TEXT), secrets=("differs",)), TEXT, "files")
     assert not is_same_release(app, release, built(TEXT), TEXT, "other files")
     assert not is_same_release(app, release, built(TEXT, "sha256:2"), TEXT, "files")

@@ -135,7 +135,13 @@ test("edits are sent with the unedited manifest, so that the node keeps them", a
   await userEvent.type(screen.getByLabelText("Memory"), "1Gi");
   await click("Continue", "Review", "Deploy shop");
   await find("shop is deployed");
-  expect(deploy).toHaveBeenCalledWith(`${MANIFEST}resources: {memory: 1Gi}\n`, "ours", expect.anything(), MANIFEST);
+  expect(deploy).toHaveBeenCalledWith(
+    `${MANIFEST}resources: {memory: 1Gi}\n`,
+    "ours",
+    expect.anything(),
+    MANIFEST,
+    expect.objectContaining({ replace: false }),
+  );
 });
 
 test("a project that cannot be detected can be given a command", async () => {
@@ -176,6 +182,20 @@ test("a further process shares the database of another project only when asked",
   await find("Share the database of shop");
   expect(screen.getByRole<HTMLButtonElement>("button", { name: "Deploy shop-worker" }).disabled).toBe(true);
   expect(shownCommand()).toBe("freecloud deploy --process worker");
+});
+
+test("the app of another project is replaced only when asked, although a manifest names it", async () => {
+  const { check } = node;
+  node.check = (text, claim) => (claim ? Promise.reject(localError("app.other-project", "taken")) : check(text));
+  const deploy = vi.spyOn(node, "deploy");
+  await open({ "app.yaml": MANIFEST });
+  await click("Continue", "Review");
+  const risk = await find("Replace shop with this project");
+  expect(screen.getByRole<HTMLButtonElement>("button", { name: "Deploy shop" }).disabled).toBe(true);
+  await userEvent.click(risk);
+  await click("Deploy shop");
+  await find("shop is deployed");
+  expect(deploy.mock.lastCall?.[4]?.replace).toBe(true);
 });
 
 /** Open a project as the Deploy button of an app does. */

@@ -12,6 +12,7 @@ import { binary, bytesOf, type Entry, type Folder, resolve } from "@sdk/source/t
 import { atThisNode, isLost, Progress, type Reporter, uploadSource } from "./deploy";
 import { parseEnv } from "./envFile";
 import type { Compose, ComposeOptions } from "./machine";
+import { identityOf } from "./identity";
 import { node, type ProjectRequest } from "./node";
 import { resultOf, type Run, withOutput } from "./run";
 import { type Project } from "./source/project";
@@ -86,8 +87,7 @@ export async function planCompose(project: Project, options: ComposeOptions, sig
   const request = {
     ...(await describeFolder(project.root, options.file, options.variables)),
     folder: project.root.name,
-    // The page knows the CLI's id only for the top folder of a clone.
-    folder_ids: project.hasOrigin && !options.file.includes("/") ? [project.id] : [],
+    identity: await identityOf(project, options.file),
     name,
     files: filesOf(project, options),
     profiles: profilesOf(options),

@@ -115,7 +115,7 @@ async function followStream(review: Review, bundle: string | undefined, progress
   const lostNode = useConnection.getState().node ?? "the node";
   try {
     await atThisNode(signal, async (either) => {
-      for await (const line of node.deploy(review.manifest, bundle, either, review.unedited))
+      for await (const line of node.deploy(review.manifest, bundle, either, review.unedited, review.claim))
         progress.update(withLine(progress.run, line));
     });
   } catch (error) {

@@ -4,6 +4,7 @@ import type { ApiError } from "@/api/errors";
 import { reuseQuestion } from "@/screens/apps/kept";
 import type { App, Detection, Plan, ProjectPlan } from "@sdk/schema";
 import type { DetectRequest } from "@sdk/source/detect";
+import type { Claim } from "@sdk/source/identity";
 import { type Edits, withEdits } from "@sdk/source/manifest";
 import type { Selection } from "@sdk/source/select";
 
@@ -68,6 +69,7 @@ export interface Review {
   manifest: string;
   /** The manifest before the user's edits. The node stores the differences, so that later deploys keep them. */
   unedited?: string;
+  claim?: Claim;
   selection: Selection;
   plan: Plan;
   existing: App | undefined;

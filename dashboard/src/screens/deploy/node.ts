@@ -5,6 +5,7 @@ import { ApiError } from "@/api/errors";
 import { withConsent } from "@/components/DetachQuestion";
 import type { App, Bundle, DeployLine, FolderUpload, LogLine, paths, ProjectLine } from "@sdk/schema";
 import type { DetectRequest } from "@sdk/source/detect";
+import type { Claim } from "@sdk/source/identity";
 
 export type ProjectRequest = paths["/v1/projects"]["post"]["requestBody"]["content"]["application/json"];
 
@@ -17,7 +18,7 @@ interface ShownSource {
 
 export const node = {
   detect: (body: DetectRequest) => call(api.POST("/v1/apps/detect", { body })),
-  check: (manifest: string) => call(api.POST("/v1/apps/check", { body: { manifest } })),
+  check: (manifest: string, claim?: Claim) => call(api.POST("/v1/apps/check", { body: { manifest, ...claim } })),
   plan(manifest: string, unedited?: string, source?: ShownSource) {
     // The OpenAPI document does not give the type of the objects' values.
     const shown = source as { listing: string; texts: Record<string, never>; secrets: Record<string, never> };
@@ -45,8 +46,8 @@ export const node = {
   upload: (archive: Blob, onProgress: (bytes: number) => void, signal: AbortSignal) =>
     upload<Bundle>("POST", "/v1/bundles", archive, { onProgress, signal }),
 
-  deploy(manifest: string, bundle: string | undefined, signal: AbortSignal, unedited?: string) {
-    const body = { manifest, bundle, unedited_manifest: unedited };
+  deploy(manifest: string, bundle: string | undefined, signal: AbortSignal, unedited?: string, claim?: Claim) {
+    const body = { manifest, bundle, unedited_manifest: unedited, ...claim };
     return withConsent((consent) =>
       lines<DeployLine>(api.POST("/v1/apps", { body: { ...body, ...consent }, parseAs: "stream", signal })),
     );

@@ -10,6 +10,7 @@ import { select, type Selection } from "@sdk/source/select";
 import { skimText } from "@sdk/source/text";
 
 import { redetected, warningsOf } from "./drafts";
+import { claimFor } from "./identity";
 import { type Checked, type Draft, type Review, textOf } from "./machine";
 import { node } from "./node";
 import { planWithSource } from "./plan";
@@ -113,9 +114,11 @@ export async function makeReview(
   const kept = preview.names.filter((each) => !preview.stored.includes(each));
   const secrets = { shared: missing, own: preview.stored, kept };
   const risks = risksOf({ ...inputs, draft }, name, existing, main);
+  const { claim, risk } = await claimFor({ ...inputs, draft }, name, manifest);
+  if (risk && !risks.some(({ label }) => label === risk.label)) risks.unshift(risk);
   const reuse = reuseQuestion(name, plan.kept);
   if (reuse) risks.push(reuse);
-  return { draft, review: { name, manifest, unedited, selection, plan, existing, secrets, warnings, risks } };
+  return { draft, review: { name, manifest, unedited, claim, selection, plan, existing, secrets, warnings, risks } };
 }
 
 /** Name the settings of the running app that a deploy would drop without the user having removed them. */

@@ -51,6 +51,11 @@ export function openSource(given: string, projectFolder: string): DiskSource {
   };
 }
 
+/** Open a folder by itself. */
+export function folderAt(path: string): Folder {
+  return new Disk(path, path, path, false).folder(path);
+}
+
 function outermost(folders: string[]): string {
   return folders.reduce((shortest, each) => (each.length < shortest.length ? each : shortest));
 }

@@ -1,14 +1,22 @@
 /** The deploy of a local folder: its manifest, or else the detected one, and its files. */
 
-import { createHash } from "node:crypto";
 import { existsSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
 
-import { checkSameProject, type DeployOptions, detectorOf, planOf, release } from "../deploy.js";
+import {
+  checkedClaim,
+  checkManifest,
+  checkSameProject,
+  type DeployOptions,
+  detectorOf,
+  planOf,
+  release,
+  wasDetectedIn,
+} from "../deploy.js";
 import { FreecloudError, localProblem } from "../errors.js";
 import { ConflictError, RefusedError, usage } from "../errorTree.js";
 import type { Mesh } from "../mesh.js";
-import type { CheckedManifest, DeployLine, Detection } from "../schema.js";
+import type { DeployLine, Detection } from "../schema.js";
 import { isContainer, NO_FILES } from "../source/containers.js";
 import {
   chooses,
@@ -19,16 +27,15 @@ import {
   hasOwnDatabase,
   nameFrom,
 } from "../source/detect.js";
-import { idOf, projectIdOf } from "../source/git.js";
 import { isOff, type Manifest, readManifest, withEdits } from "../source/manifest.js";
 import { COMPOSE_NAMES, MANIFEST_NAMES } from "../source/names.js";
 import { pack } from "../source/pack.js";
 import { select, type Selection } from "../source/select.js";
 import { readText } from "../source/text.js";
-import { treeOf } from "../source/tree.js";
 import { selectContext } from "./context.js";
-import { fileAtPath, openSource, partsOf } from "./disk.js";
-import { gitPathsAround, isFile, repositoryOf } from "./repository.js";
+import { fileAtPath, openSource } from "./disk.js";
+import { folderIds, identityOf } from "./identity.js";
+import { isFile } from "./repository.js";
 
 const RENDER_FILES = ["render.yaml", "render.yml"];
 const DOCKERFILES = ["Dockerfile", "Containerfile", "dockerfile"];
@@ -43,17 +50,18 @@ export async function deployFolder(mesh: Mesh, given: string, options: DeployOpt
   const found = path
     ? { text: await readText(fileAtPath(realpathSync(path)), path), warnings: [] }
     : await detectedManifest(node, folder, options);
-  const body = { manifest: found.text };
-  const checked = await mesh.json<CheckedManifest>("POST", "/v1/apps/check", { body, isRead: true, signal });
+  const checked = await checkManifest(mesh, { manifest: found.text }, signal);
   const name = options.name ?? checked.name;
   const text = name === checked.name ? found.text : withEdits(found.text, { name });
   const manifest = readManifest(text);
   if (!manifest) throw usage(`cannot read ${path} as a YAML mapping`);
+  const identity = await identityOf(folder, resolve(folder, checked.source));
+  const fields = await checkedClaim(mesh, checked, text, identity, options);
   await checkDatabaseKept(node, name, manifest);
   const selection = await selectForRelease(mesh, text, resolve(folder, checked.source), folder, signal);
   const archive = selection === NO_FILES ? undefined : await pack(selection, () => {}, signal);
   const warnings = [...found.warnings, ...selection.warnings];
-  return release(mesh, { name, manifest: text, archive, warnings }, options);
+  return release(mesh, { name, manifest: text, archive, fields, warnings }, options);
 }
 
 export function selectFiles(source: string, project: string, signal?: AbortSignal): Promise<Selection> {
@@ -98,7 +106,7 @@ async function detectedManifest(node: Detector, folder: string, options: DeployO
   let found = await detect(node, wanted, selection, secrets);
   const variables = [...Object.keys(secrets), ...(await variablesOf(node, found.name))];
   if (variables.length > 0) found = await detect(node, { ...wanted, secrets: variables }, selection, secrets);
-  const ids = await projectIds(realpathSync(folder));
+  const ids = await folderIds(realpathSync(folder));
   if (!name) await checkSameProject(node, found.name, ids);
   await checkMainApp(node, found, ids, options);
   return { text: `${found.manifest}# detected in project ${ids[0]}\n`, warnings: found.warnings };
@@ -123,7 +131,7 @@ async function checkMainApp(node: Detector, found: Detection, ids: string[], opt
   const shares = found.choices.some(({ key, value }) => key === "database" && value === found.main_app);
   const main = shares && found.main_app && (await node.findApp(found.main_app));
   const name = `${found.main_app}-${options.process}`.replaceAll("_", "-");
-  if (!main || options.name === name || ids.includes(main.project ?? "")) return;
+  if (!main || options.name === name || wasDetectedIn(main, ids)) return;
   const more = {
     detail: "it was not deployed from this project",
     hint: `to share it anyway, pass { name: "${name}" }`,
@@ -136,14 +144,6 @@ async function variablesOf(node: Detector, name: string): Promise<string[]> {
   const own = (await node.secrets(name)).app_secrets.map((each) => each.name);
   const stored = (await node.findApp(name))?.settings.filter((each) => each.origin === "stored") ?? [];
   return [...own, ...stored.flatMap(({ key }) => /^env\.(.+)/.exec(key)?.[1] ?? [])];
-}
-
-/** Return the ids that daemon/apps/source/identity.py gives this project, starting with the one for a new release. */
-async function projectIds(folder: string): Promise<string[]> {
-  const paths = gitPathsAround(folder);
-  const top = paths && { ...treeOf("", []), repository: () => Promise.resolve(repositoryOf(paths.top, paths)) };
-  const ofOrigin = top && (await projectIdOf(top, partsOf(folder, paths.top).join("/") || "."));
-  return [ofOrigin ?? [], idOf(createHash("sha256").update(folder).digest())].flat();
 }
 
 async function checkDatabaseKept(node: Detector, name: string, manifest: Manifest): Promise<void> {

@@ -93,13 +93,21 @@ export function parseIndex(bytes: Bytes, hashBytes: number): { paths: string[]; 
 /** Return the id that `freecloud deploy` gives every clone of this repository, or undefined if it has no origin. */
 export async function projectIdOf(root: Folder, path = "."): Promise<string | undefined> {
   const origin = (await repositoryAt(root))?.origin;
-  if (!origin) return undefined;
-  const place = origin
+  return origin ? hashOf(`${placeOf(origin)}\0${path}`) : undefined;
+}
+
+/** Reduce the SSH and HTTPS URLs of a repository to the same host and path, without credentials. */
+export function placeOf(origin: string): string {
+  return origin
     .replace(/^[\w+]+:\/\/(?:[^/]*@)?([^/]*?)(?::\d+)?\/|^(?:[^/]*@)?([^/:]+):\/?/, "$1$2/")
     .toLowerCase()
     .replace(/\/+$/, "")
     .replace(/\.git$/, "");
-  return idOf(new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(`${place}\0${path}`))));
+}
+
+export async function hashOf(content: string | Bytes): Promise<string> {
+  const bytes = typeof content === "string" ? new TextEncoder().encode(content) : content;
+  return idOf(new Uint8Array(await crypto.subtle.digest("SHA-256", bytes)));
 }
 
 export function idOf(bytes: Uint8Array): string {

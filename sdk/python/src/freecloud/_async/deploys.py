@@ -23,7 +23,7 @@ from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.container_manifest import container_keys
 from freecloud._shared.deploy_request import commit_fields
 from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database
-from freecloud._shared.identity import with_project
+from freecloud._shared.identity import identity_of, with_project
 from freecloud._shared.manifest_file import asks_for_database, renamed, with_value
 from freecloud._shared.names import project_name
 from freecloud._shared.stored_settings import stored_settings, stored_variables
@@ -93,9 +93,11 @@ class AsyncDeploy:
                 "".join(line for line in text.splitlines(True) if not line.startswith("port: ")) + f"port: {port:d}\n"
             )
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
+        checked: CheckedManifest = await self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
+        claim = await self._claim(checked, text, {})
         await self.session.post("/v1/apps/plan", body, repeatable=True)
         await self._store_secrets(found["name"], text)
-        return await roll_out(self.session, "/v1/apps", body | self.flags, self.on_progress)
+        return await roll_out(self.session, "/v1/apps", body | claim | self.flags, self.on_progress)
 
     async def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -106,6 +108,9 @@ class AsyncDeploy:
         checked: CheckedManifest = await self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
         name = self.name or checked["name"]
         text = text if name == checked["name"] else renamed(text, name)
+        with local_errors():
+            identity = await async_run_blocking(partial(identity_of, folder, folder / checked["source"]))
+        claim = await self._claim(checked, text, identity)
         app = await self._find(name)
         if asks_for_database(text) and not (app and app.get("database")) and URL in await self._own_secrets(name):
             what = f"`database:` would move {name} to another database, without its data"
@@ -121,7 +126,15 @@ class AsyncDeploy:
                 if packed or written:
                     files = packed.files if packed else []
                     body |= await async_run_blocking(lambda: commit_fields(folder, files))
-            return await self._release(name, body, packed and FileBody(packed.content))
+            return await self._release(name, body | claim, packed and FileBody(packed.content))
+
+    async def _claim(self, checked: CheckedManifest, text: str, identity: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields that identify the project. The node first refuses the app of another project."""
+        if not checked.get("checks_identity"):  # a node of 0.3.0 refuses these fields
+            return {}
+        claim = {"identity": identity, "replace": bool(self.name)}
+        await self.session.post("/v1/apps/check", {"manifest": text, **claim}, repeatable=True)
+        return claim
 
     async def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
@@ -218,4 +231,4 @@ def _compose_project(folder: Path, name: str | None) -> str:
 
 def _taken(app: App, why: str) -> ConflictError:
     hint = f"pass another `name`, or replace that app with name={app['name']!r}"
-    return ConflictError(f"an app named {app['name']} already exists", why=why, hint=hint)
+    return ConflictError(f"an app named {app['name']} already exists", why=why, hint=hint, code="app.other-project")

@@ -22,8 +22,12 @@ def names_external_database(values: Mapping[str, str]) -> bool:
 
 def foreign_origin(app: App | None, folder: Path) -> str:
     """Say where an app came from, unless it is absent or was detected in this project."""
-    from freecloud._shared.identity import project_ids
+    from freecloud._shared.identity import folder_ids
 
-    if app is None or app["project"] in project_ids(folder):
+    if app is None:
         return ""
-    return f"it was deployed from {'another project' if app['project'] else 'a manifest'}"
+    if not app["project"]:
+        return "it was deployed from a manifest"
+    if {app["project"], *app.get("project_ids", ())}.isdisjoint(folder_ids(folder)):
+        return "it was deployed from another project"
+    return ""

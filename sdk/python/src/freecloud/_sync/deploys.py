@@ -21,7 +21,7 @@ from freecloud._shared.client import UNPERFORMED
 from freecloud._shared.container_manifest import container_keys
 from freecloud._shared.deploy_request import commit_fields
 from freecloud._shared.deployed_app import URL, foreign_origin, names_external_database
-from freecloud._shared.identity import with_project
+from freecloud._shared.identity import identity_of, with_project
 from freecloud._shared.manifest_file import asks_for_database, renamed, with_value
 from freecloud._shared.names import project_name
 from freecloud._shared.stored_settings import stored_settings, stored_variables
@@ -94,9 +94,11 @@ class Deploy:
                 "".join(line for line in text.splitlines(True) if not line.startswith("port: ")) + f"port: {port:d}\n"
             )
         body = {"manifest": text} | ({} if text == unedited else {"unedited_manifest": unedited})
+        checked: CheckedManifest = self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
+        claim = self._claim(checked, text, {})
         self.session.post("/v1/apps/plan", body, repeatable=True)
         self._store_secrets(found["name"], text)
-        return roll_out(self.session, "/v1/apps", body | self.flags, self.on_progress)
+        return roll_out(self.session, "/v1/apps", body | claim | self.flags, self.on_progress)
 
     def folder(self, source: Path, dockerfile: str | None) -> DeployLine:
         with local_errors():
@@ -107,6 +109,9 @@ class Deploy:
         checked: CheckedManifest = self.session.post("/v1/apps/check", {"manifest": text}, repeatable=True)
         name = self.name or checked["name"]
         text = text if name == checked["name"] else renamed(text, name)
+        with local_errors():
+            identity = run_blocking(partial(identity_of, folder, folder / checked["source"]))
+        claim = self._claim(checked, text, identity)
         app = self._find(name)
         if asks_for_database(text) and not (app and app.get("database")) and URL in self._own_secrets(name):
             what = f"`database:` would move {name} to another database, without its data"
@@ -122,7 +127,15 @@ class Deploy:
                 if packed or written:
                     files = packed.files if packed else []
                     body |= run_blocking(lambda: commit_fields(folder, files))
-            return self._release(name, body, packed and FileBody(packed.content))
+            return self._release(name, body | claim, packed and FileBody(packed.content))
+
+    def _claim(self, checked: CheckedManifest, text: str, identity: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields that identify the project. The node first refuses the app of another project."""
+        if not checked.get("checks_identity"):  # a node of 0.3.0 refuses these fields
+            return {}
+        claim = {"identity": identity, "replace": bool(self.name)}
+        self.session.post("/v1/apps/check", {"manifest": text, **claim}, repeatable=True)
+        return claim
 
     def _release(self, name: str, body: dict[str, Any], content: FileBody | None) -> DeployLine:
         """Upload the source and create the release at one node, because only that node has the bundle."""
@@ -219,4 +232,4 @@ def _compose_project(folder: Path, name: str | None) -> str:
 
 def _taken(app: App, why: str) -> ConflictError:
     hint = f"pass another `name`, or replace that app with name={app['name']!r}"
-    return ConflictError(f"an app named {app['name']} already exists", why=why, hint=hint)
+    return ConflictError(f"an app named {app['name']} already exists", why=why, hint=hint, code="app.other-project")

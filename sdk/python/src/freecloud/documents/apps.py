@@ -255,6 +255,7 @@ class App(AppSummary):
     runs: list[Run]  # The latest run of the release command and of each cron job, newest first
     database: str | None  # App whose built-in database it uses, which may be itself; null if none
     project: str | None  # Id of the project in which `freecloud deploy` detected it; null if it has a manifest
+    project_ids: NotRequired[list[str]]  # The `ids` and `stamps` of the project that it was deployed from
     detection: NotRequired[int | None]  # Version of the rules that detected it; null if it has a manifest
     container: NotRequired[AppContainer]  # Absent unless its current release runs as a container
     bucket: str | None  # Bucket that it has an access key for; null if none
@@ -298,6 +299,7 @@ class CheckedManifest(TypedDict):
     replicas: int  # Desired number of replicas
     stores_commits: bool  # Always true: a deploy takes `author` and `subject`
     stores_settings: bool  # Always true: a deploy takes `commit`, `dirty` and `unedited_manifest`
+    checks_identity: NotRequired[bool]  # True: a deploy takes `identity` and `replace`; absent in 0.3.0
 
 
 class DeployLine(TypedDict):

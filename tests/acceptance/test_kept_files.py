@@ -4,7 +4,7 @@ import tarfile
 
 import pytest
 
-from tests.acceptance.shared.test_containers import deployed, inside, replica
+from tests.acceptance.shared.test_containers import deploy, deployed, inside, replica
 from tests.e2e import images
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.volume_commands import run_volumes
@@ -100,3 +100,36 @@ def test_replicas_restart_on_their_own_files_which_outlast_a_drain_and_delay_no_
     assert exported(first, "web", tmp_path / "web-files.tar") == {"note": (second.name.encode(), 0)}
     run(first, "nodes", "remove", second.name)
     assert not run_volumes(first, "list")["set_aside"]
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))
+def test_a_container_with_a_volume_keeps_its_layer_through_a_restart_and_a_failed_deploy(mesh, tmp_path):
+    require_own_network()
+    [node] = mesh.start(1)
+    lines = "volumes: {data: {path: /data, snapshots: off}}\n"
+    deployed(node, tmp_path, "board", lines)
+    inside(node, "board", "echo kept > /www/note")
+    run(node, "apps", "restart", "board")
+    assert inside(node, "board", "cat /www/note") == "kept\n"
+    assert deploy(node, tmp_path, "board", lines + "command: [missing]\n").status == 1
+    wait_until("the old release serves its file", lambda: node.get("board", "/note")[2] == b"kept\n")
+    assert not run_volumes(node, "list")["set_aside"]
+
+
+@pytest.mark.nightly
+def test_a_node_that_returns_after_a_failover_sets_its_files_aside(mesh, tmp_path):
+    mesh.start(3)
+    (tmp_path / "web").mkdir()
+    (tmp_path / "web/app.py").write_text(SERVER)
+    (tmp_path / "web/app.yaml").write_text("name: web\ncommand: python app.py\nreplicas: 2\n")
+    run(mesh.nodes[0], "deploy", str(tmp_path / "web"))
+    chosen = placed(mesh.nodes[0], "web")[0]
+    lost, other, _ = sorted(mesh.nodes, key=lambda node: node.name != chosen["node"])
+    (lost.home / "apps" / chosen["id"] / "work/note").write_text("kept")
+    run(lost, "down")
+    wait_until("it is replaced", lambda: chosen["id"] not in [each["id"] for each in placed(other, "web")], 180)
+    lost.up()
+    assert wait_set_aside(other)["node"] == lost.name
+    wait_until("the node is reachable", lambda: wait_set_aside(other)["node_up"])
+    assert exported(other, "web", tmp_path / "web-files.tar") == {"note": (b"kept", 0)}

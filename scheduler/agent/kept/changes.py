@@ -181,7 +181,8 @@ async def _in_layer(task: str, plan: ReplicaPlan | None, around: ReplicaContext,
     targets: list[str] = []
     if plan is not None and plan.container is not None:
         targets += [path for path, _ in (*plan.container.files, *plan.container.secret_files)]
-        targets += [each.path for each in (*plan.volumes, *plan.container.mounts)]
+        targets += [each.path for each in plan.volumes]
+        targets += [each.path for each in plan.container.mounts]
         targets += [each.path for each in plan.folders]
     host, what = await _host(around), f"cannot read the container's files in {folder.path}"
     return await host.run_module(what, layers.__name__, task, str(upper), json.dumps(targets), str(folder.changes))

@@ -51,6 +51,9 @@ def test_a_first_deploy_that_failed_on_the_built_in_engine_can_go_on_with_postgr
     assert node.run("apps", "exec", "shop", "--", "printenv", "DATABASE_URL").out.strip().endswith("/shop")
     assert "db postgres drop shop" in node.run("apps", "remove", "shop").out
     assert "using the existing PostgreSQL database shop" in deploy(wanted).err
+    node.client.delete("/v1/apps/shop")
+    assert "deleted the PostgreSQL database shop" in node.run("apps", "purge", "shop", "--yes").out
+    assert node.client.get("/v1/removed-apps")["apps"] == []
 
 
 def create(node):

@@ -378,3 +378,6 @@ def test_a_project_that_needs_redis_gets_a_valkey_on_request(shop):
         run(node, "projects", "rm", "shop-redis")
         assert "gets back its data" in run(node, "deploy", shop, "--redis")
         assert "PONG True" in run(node, "apps", "exec", "shop", "--", "python", "-c", ping)
+        run(node, "apps", "remove", "shop")
+        assert "deleted the server shop-redis" in run(node, "apps", "purge", "shop", "--yes")
+        assert (names(node), node.client.get("/v1/volumes")["volumes"]) == ([], [])

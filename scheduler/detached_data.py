@@ -7,7 +7,6 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING
 
 from consensus.ledger.records import Release, ReleaseState
-from scheduler.manifest.flat_yaml import flatten
 from scheduler.manifest.manifest import ENGINE, Manifest, VolumeSpec, decode_manifest
 from scheduler.manifest.servers import SERVERS
 from scheduler.shared_databases import BUILT_IN, database_name
@@ -40,6 +39,8 @@ def detached_data(state: LedgerState, draft: Draft) -> list[str]:
 
 def _gives_up_volumes(draft: Draft, base: Release) -> bool:
     """Check for `volumes: {}`. It does not count if the app.yaml had it before a stored setting added the volumes."""
+    from scheduler.manifest.flat_yaml import flatten  # an idle node loads no YAML reader
+
     if flatten(draft.text).get("volumes") != "{}":
         return False
     return "volumes" in dict(draft.manifest.stored) or flatten(base.manifest_text).get("volumes") != "{}"

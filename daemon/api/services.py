@@ -122,9 +122,10 @@ class NodeHooks:
             not wait. `down` prints them.
         check_stop: Adds what a stop of this node would interrupt or endanger now. It does not wait; `status` calls it.
         probe_stop: Like `check_stop`, but it asks other nodes. It is called first, and only if the mesh has a leader.
+        before_drain: Prepares for the drain with which this node stops. It is cancelled if it takes too long.
         hand_over: Waits, for a bounded time, until other nodes have taken over. This node is draining by then.
         before_stop: Saves what stays on this node, and returns warnings. The mesh has a leader and another live node.
-        drain_warnings: Returns the warnings of the request that starts a drain.
+        drain_warnings: Is called before a user starts a drain, and returns warnings. It may raise RefusedError.
         drain_progress: Fills in the feature's field and warnings. Returns whether anything has yet to move.
         check_part_time: Raises RefusedError if the member must stay always-on.
         part_time_progress: Returns what has yet to move off a part-time member, and warnings.
@@ -140,6 +141,7 @@ class NodeHooks:
     stop_warnings: Callable[[Services], list[str]] | None = None
     check_stop: Callable[[Services, StopReport], None] | None = None
     probe_stop: Callable[[Services, StopReport], Awaitable[None]] | None = None
+    before_drain: Callable[[Services], Awaitable[None]] | None = None
     hand_over: Callable[[Services, Progress], Awaitable[None]] | None = None
     before_stop: Callable[[Services, Progress], Awaitable[list[str]]] | None = None
     drain_warnings: Callable[[Services, Member], Awaitable[list[str]]] | None = None

@@ -37,6 +37,7 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
         await remove_app(services, process)
         deadline = change_deadline(services)
         await services.ledger.read_barrier(deadline=deadline)
+    await services.volumes.written.keep_if_possible(name)
     await _keep_record(services, name)
     deadline = change_deadline(services)
     await _forget_project(services, name, deadline)

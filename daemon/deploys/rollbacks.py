@@ -25,6 +25,7 @@ from daemon.deploys.steps.images import check_rollback
 from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.snapshots import snapshot_before_rollback
+from daemon.deploys.steps.written_data import keep_written_data
 from daemon.deploys.views.rollbacks import earlier_secrets, kept_warnings, secret_warnings
 from daemon.deploys.views.settings import rollback_changes
 from daemon.documents.apps import RolledBack
@@ -66,6 +67,8 @@ async def roll_back_app(services: AppComponents, principal: Principal, request: 
     check_sharing(current_view(services), planned.manifest)
     answer = _describe(services, principal, request, planned)
     if not request.dry_run:
+        answer["warnings"] += await keep_written_data(services, name)
+        planned = services.scheduler.check_rollback(name, request.to)  # with the volumes that this has added
         await _start(services, request, planned, answer)
     if not answer["warnings"]:
         del answer["warnings"]

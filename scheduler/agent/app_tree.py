@@ -88,26 +88,26 @@ def walk(root: Path, top: str, skips: Callable[[str], bool] = lambda path: False
 
 def _listing(root: Path, folder: str) -> list[tuple[str, os.stat_result]]:
     entries = []
-    with unless_gone(), directory(root, folder) as place, os.scandir(place) as listing:
+    with UnlessGone(), directory(root, folder) as place, os.scandir(place) as listing:
         for each in listing:
             with suppress(FileNotFoundError):
                 entries.append((each.name, each.stat(follow_symlinks=False)))
     return entries
 
 
-@contextmanager
-def unless_gone() -> Iterator[None]:
-    """Leave the block if the app has removed or replaced the path that it works on."""
-    try:
-        yield
-    except OSError as error:
-        if error.errno not in GONE:
-            raise
+class UnlessGone:
+    """Leaves its block if the app has removed or replaced the path that the block works on."""
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        return isinstance(error, OSError) and error.errno in GONE
 
 
 def read_head(root: Path, path: str, size: int) -> bytes:
     """Return the first bytes of a regular file, or nothing if it is gone or closed to the daemon."""
-    with unless_gone(), suppress(PermissionError), entry(root, path) as place:
+    with UnlessGone(), suppress(PermissionError), entry(root, path) as place:
         descriptor = os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             if stat.S_ISREG(os.fstat(descriptor).st_mode):
@@ -115,3 +115,20 @@ def read_head(root: Path, path: str, size: int) -> bytes:
         finally:
             os.close(descriptor)
     return b""
+
+
+def is_directory(root: Path, path: str) -> bool:
+    with UnlessGone(), entry(root, path) as place:
+        return stat.S_ISDIR(place.lstat().st_mode)
+    return False
+
+
+def remove_empty_parents(root: Path, path: str) -> None:
+    """Remove the directories that held only this file, so that another file can take their place."""
+    while folder := path.rpartition("/")[0]:
+        with entry(root, folder) as place:
+            with os.scandir(place) as listing:
+                if any(listing):
+                    return
+            place.rmdir()
+        path = folder

@@ -24,7 +24,7 @@ from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain, load_toolchain
-from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
+from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC, VolumeSpec
 from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import FRONT_PROGRAM, shell_command
 from scheduler.runtimes.logs import log_path
@@ -98,6 +98,9 @@ class Volumes(Protocol):
 
     async def release(self, app: str) -> None:
         """Take what belongs in the volumes from the folders of ended runs. Call it before such a folder is deleted."""
+
+    async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder) -> tuple[VolumeSpec, ...]:
+        """Put the data in an ended process replica's folder into volumes, if its app can have them. Return them all."""
 
     async def set_aside(self, kept: KeptFolder) -> None:
         """Move the folder's changes/ to where `volumes export` finds it for a limited time."""
@@ -181,6 +184,10 @@ async def prepare(
         on_stage(FETCHING)
         await fetch(folder.unpacking)
         await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
+    if plan.volumes:
+        from scheduler.agent.written_files import ensure_inventory
+
+        await ensure_inventory(plan, around, folder)
     return await trio.to_thread.run_sync(_add_programs, plan, around, folder, built)
 
 

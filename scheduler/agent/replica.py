@@ -120,6 +120,7 @@ class Replica:
         self._holds_data, self._checked_restart = False, -1
         self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
+        self._waiting = trio.CancelScope()  # around all that it does between two runs
         self._front_end = FrontEnd(plan, around, self._folder)
         self._limits = RunLimits(plan, around, self._folder, self._front_end, self._note)
 
@@ -218,6 +219,14 @@ class Replica:
         with trio.move_on_after(VOLUME_DRAIN_S):
             await self._around.wait_idle(self.plan.replica_id)
 
+    async def restart_in_place(self) -> None:
+        """End its run or its wait, so that it starts again in its folder, with the volumes that its release has now."""
+        if (run := self._run) is None:
+            self._waiting.cancel()
+            return
+        await self.yield_volumes()
+        await run.stop(self.plan.stop.grace_s)
+
     def retire(self, reason: str, *, leave_s: float = LEAVE_S, drain_s: float = DRAIN_S) -> None:
         """Stop it gracefully and give up its folder; `run` then returns. A further call can only shorten the drain.
 
@@ -278,8 +287,10 @@ class Replica:
             if (completion := self._completion()) is not None and await completion.is_work_done():
                 await self._stay_complete()
         while True:
-            if run is None:
-                run = await self._insist(self._start)
+            while run is None:
+                with trio.CancelScope() as self._waiting:
+                    await self._insist(self._start)
+                run = self._run
             cause, healthy_s = await self._attend(run)
             is_complete = not self._is_yielding and self._completes(run.facts.exit, was_healthy=healthy_s is not None)
             run = None
@@ -294,7 +305,16 @@ class Replica:
             if self.plan.container is not None:
                 await self._insist(self._clear_container)
             if not has_yielded:
-                await self._wait_before_restart(cause, healthy_s)
+                with trio.CancelScope() as self._waiting:
+                    await self._wait_before_restart(cause, healthy_s)
+
+    def _take_new_volumes(self) -> None:
+        """Follow the release if it has gained volumes for the data in this folder."""
+        volumes = self._around.current_plan(self.plan).volumes
+        if volumes != self.plan.volumes:
+            self.plan, self._flooded = replace(self.plan, volumes=volumes), False
+            self._front_end = FrontEnd(self.plan, self._around, self._folder)
+            self._limits = RunLimits(self.plan, self._around, self._folder, self._front_end, self._note)
 
     async def _shed_files(self) -> None:
         from scheduler.agent.kept.changes import shed
@@ -399,6 +419,7 @@ class Replica:
 
     async def _start(self) -> Run:
         """One run: source and build if they are missing, a port, a record on disk, and then the process."""
+        self._take_new_volumes()
         plan, around, folder = self.plan, self._around, self._folder
         prepared = await prepare(plan, around, folder, on_stage=lambda stage: self._tell(ReplicaHealth.STARTING, stage))
         if plan.has_build and not self._is_built:
@@ -623,6 +644,8 @@ class Replica:
             from scheduler.containers.sockets import forget_sockets
 
             forget_sockets(self._folder.run)
+        if self._around.volumes is not None and self.plan.container is None and self.has_files:
+            self.plan = replace(self.plan, volumes=await self._around.volumes().keep_ended(self.plan, self._folder))
         await self._around.kept().put(self._folder, self.plan, has_run=self.has_files)
 
     async def _drain(self, run: Run, grace_s: float) -> None:

@@ -5,6 +5,8 @@ apps/<replica>/           mode 0700, or 0711 if the app has its own uid
     run/                  mode 0700: the shim's record and control socket
     work/                 the unpacked source, writable by the app
     build.json            the build that work/ was copied from, which keeps that build from being pruned
+    shipped.json          the files that work/ had before the app ran
+    merged-NAME.json      the files in work/ that a `writes` volume has too
     mounts.json           the volumes that are mounted in work/
     changes/              written files that were taken out of work/; see `scheduler.agent.kept`
     tmp/                  the app's temporary files, if the sandbox has no private /tmp
@@ -143,6 +145,9 @@ class ReplicaFolder:
 
     def publish_source(self) -> None:
         """Rename the finished copy of the source to work/. A one-off run never starts again, so it needs no sync."""
+        from scheduler.agent.written_files import write_inventory
+
+        write_inventory(self.path, self.unpacking)
         if not self.is_of_one_run:
             sync_file_system(self.path)
         self.unpacking.rename(self.work)

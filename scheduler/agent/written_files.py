@@ -61,7 +61,12 @@ def kept_paths(plan: ReplicaPlan) -> set[str]:
 
 
 async def load_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> Inventory:
-    """Read a folder's inventory. If an earlier version prepared the folder, compare it with the release first."""
+    await ensure_inventory(plan, around, folder)
+    return await trio.to_thread.run_sync(read_inventory, folder.path)
+
+
+async def ensure_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> None:
+    """Give an inventory to a folder that an earlier version prepared, by comparing it with the release."""
     if not (folder.path / INVENTORY).exists():
         built = await trio.to_thread.run_sync(read_built, folder.path)
         unpacked = original = folder.path / f"original.{secrets.token_hex(4)}"
@@ -74,7 +79,6 @@ async def load_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: Repl
         finally:
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(remove_tree, unpacked)
-    return await trio.to_thread.run_sync(read_inventory, folder.path)
 
 
 def write_inventory(replica: Path, work: Path, original: Path | None = None) -> None:
@@ -111,7 +115,11 @@ def shipped_folders(inventory: Inventory) -> set[str]:
 def written_below(work: Path, inventory: Inventory, top: str, excluded: Collection[str]) -> Files:
     """Return the files and links below `top` that differ from the release's. Caches are left out."""
     files = _files(work, top, excluded)
-    return {path: status for path, status in files.items() if inventory.get(path) != _stamp(status)}
+    return {path: status for path, status in files.items() if is_written(inventory, path, status)}
+
+
+def is_written(inventory: Inventory, path: str, status: os.stat_result) -> bool:
+    return inventory.get(path) != _stamp(status)
 
 
 def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) -> WrittenFiles:

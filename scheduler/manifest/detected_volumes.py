@@ -5,45 +5,15 @@ Like the volume for an image's `VOLUME`, such a volume is known by its name, whi
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import PurePosixPath
 
 from mesh.errors import UsageError
 from scheduler.manifest.image_volumes import volume_name
-from scheduler.manifest.manifest import STATIC, Manifest, VolumeSpec
-from scheduler.manifest.volumes import hides, with_specs
+from scheduler.manifest.manifest import Manifest, VolumeSpec
 
 
 def is_detected(volume: VolumeSpec) -> bool:
     return volume.name == volume_name(volume.path)
-
-
-def with_earlier_volumes(manifest: Manifest, before: Manifest) -> Manifest:
-    """Give a process app the detected volumes of the release that it replaces, unless its own take their place.
-
-    Raises:
-        UsageError: The manifest cannot have volumes, and does not give them up.
-    """
-    if manifest.container is not None or before.container is not None:
-        return manifest
-    if manifest.discards_files or manifest.runtime == STATIC:
-        return manifest
-    for volume in filter(is_detected, before.volumes):
-        if _is_replaced(manifest, volume):
-            continue
-        check_may_have_volumes(manifest, manifest.replicas, [volume.path])
-        if has_mount_in(manifest, volume.path):
-            volume = replace(volume, is_merged=True)
-        if manifest.volumes:
-            volume = replace(volume, failover_s=manifest.failover_s)
-        manifest = with_specs(manifest, [*manifest.volumes, volume])
-    return manifest
-
-
-def _is_replaced(manifest: Manifest, volume: VolumeSpec) -> bool:
-    if any(other.name == volume.name or hides(other, volume) for other in manifest.volumes):
-        return True
-    return any(PurePosixPath(volume.path).is_relative_to(folder.path) for folder in manifest.folders)
 
 
 def has_mount_in(manifest: Manifest, folder: str) -> bool:

@@ -16,9 +16,9 @@ from consensus.ledger.records import Release
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.app_yaml import AppYaml
-from scheduler.manifest.detected_volumes import with_earlier_volumes
 from scheduler.manifest.findings import with_earlier_findings
 from scheduler.manifest.flat_yaml import check_key, unflatten
+from scheduler.manifest.found_volumes import inherit_volumes
 from scheduler.manifest.image_volumes import with_inherited
 from scheduler.manifest.manifest import DETECTED, Installed, Manifest, Origin, decode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -206,7 +206,7 @@ def _with_inherited(manifest: Manifest, base: Release | None) -> Manifest:
     if base is None:
         return manifest
     before = decode_manifest(base.manifest)
-    manifest = with_earlier_volumes(manifest, before)
+    manifest = inherit_volumes(manifest, before)
     return with_earlier_findings(with_inherited(manifest, before), before)
 
 

@@ -1,15 +1,15 @@
 """Keeps a process app's data attached from one release to the next. No I/O.
 
-A release inherits the volumes that a node has added for data that it found. A volume with a new name at the place of
-an earlier one gets that one as a source of its first files.
+A release inherits the volumes that a deploy or a node has added for data that it found. A volume with a new name at
+the place of an earlier one gets that one as a source of its first files.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import replace
 
-from mesh.errors import UsageError
+from scheduler.manifest.detected_volumes import check_may_have_volumes, is_detected
 from scheduler.manifest.folder_spec import HostFolder, is_within
 from scheduler.manifest.manifest import STATIC, FormerVolume, Manifest, VolumeSpec
 from scheduler.manifest.volumes import hides, with_specs
@@ -38,42 +38,58 @@ def inherit_volumes(manifest: Manifest, before: Manifest) -> Manifest:
     Raises:
         UsageError: The release cannot have volumes, and does not give up the data.
     """
-    if manifest.container is not None or before.container is not None or manifest.discards_files:
+    if manifest.container is not None or before.container is not None:
         return manifest
-    stated = [_with_sources(each, before.volumes) for each in manifest.volumes]
-    found = [each for each in before.volumes if each.is_found and not _is_replaced(each, stated)]
-    if found and (why := volume_obstacle(manifest, manifest.replicas)):
-        raise UsageError(
-            f"{manifest.name} keeps data in the volume {found[0].name}, which would not be used",
-            why=why,
-            hint="undo that, or set `volumes: {}` to run without this data",
-            code="app.settings",
-        )
+    if manifest.discards_files or manifest.runtime == STATIC:
+        return manifest
+    stated = list(manifest.volumes)
+    found = [each for each in before.volumes if _is_inherited(each, manifest)]
+    if found:
+        check_may_have_volumes(manifest, manifest.replicas, [each.path for each in found])
     if not stated and not found:
         return manifest
-    return with_specs(manifest, [*stated, *(_beside(each, stated, manifest.folders) for each in found)])
+    names = {each.name for each in (*stated, *found)}
+    volumes = [_with_sources(each, before.volumes, names) for each in stated]
+    return with_specs(manifest, [*volumes, *(_beside(each, stated, manifest.folders) for each in found)])
 
 
 def with_added(manifest: Manifest, added: Iterable[VolumeSpec]) -> Manifest:
-    """Add volumes to a stored release. Each takes the place of those that it leaves no room for."""
+    """Add volumes to a stored release. Each takes the place of those whose files it takes."""
     volumes = list(manifest.volumes)
     for spec in added:
-        kept = [each for each in volumes if not _is_replaced(each, [spec])]
-        new = replace(spec, is_found=True, failover_s=manifest.failover_s)
+        absorbed = {each.name for each in spec.sources if is_within(each.path, spec.path)}
+        kept = [each for each in volumes if each.name not in absorbed and not _is_replaced(each, [spec])]
+        new = replace(spec, failover_s=manifest.failover_s)
         volumes = [*(_with_room_for(each, spec) for each in kept), new]
-    return with_specs(manifest, volumes)
+    if (autoscale := manifest.autoscale) is not None:
+        autoscale = replace(autoscale, min=min(autoscale.min, 1), max=1)
+    single = replace(manifest, replicas=min(manifest.replicas, 1), autoscale=autoscale, discards_files=False)
+    return with_specs(single, volumes)
 
 
-def _with_sources(spec: VolumeSpec, earlier: tuple[VolumeSpec, ...]) -> VolumeSpec:
-    """Name the earlier volumes whose files a volume starts with, if it does not exist yet."""
-    same = next((each for each in earlier if each.name == spec.name), None)
-    if same is not None:
-        return replace(spec, sources=same.sources)
+def _sources_for(spec: VolumeSpec, earlier: Iterable[VolumeSpec], staying: Container[str]) -> tuple[FormerVolume, ...]:
+    """Return the earlier volumes whose files a new one starts with.
+
+    Args:
+        staying: The names of the volumes that the app keeps. They keep their files if they are inside a `writes`.
+    """
     sources: list[FormerVolume] = []
     for each in earlier:
-        if overlaps(each.path, spec.path):
-            sources += [FormerVolume(each.name, each.path, each.is_file), *each.sources]
-    return replace(spec, sources=tuple(dict.fromkeys(sources))[:SOURCES_MAX])
+        stays_inside = each.name in staying and is_within(each.path, spec.path) and not hides(spec, each)
+        if overlaps(each.path, spec.path) and not stays_inside:
+            sources.append(FormerVolume(each.name, each.path, each.is_file, each.is_merged))
+            sources += [replace(older, successor=older.successor or each.name) for older in each.sources]
+    return tuple(sources[:SOURCES_MAX])
+
+
+def _with_sources(spec: VolumeSpec, earlier: tuple[VolumeSpec, ...], staying: Container[str]) -> VolumeSpec:
+    same = next((each for each in earlier if each.name == spec.name), None)
+    return replace(spec, sources=_sources_for(spec, earlier, staying) if same is None else same.sources)
+
+
+def _is_inherited(spec: VolumeSpec, manifest: Manifest) -> bool:
+    is_in_share = any(is_within(spec.path, folder.path) for folder in manifest.folders)
+    return (spec.is_found or is_detected(spec)) and not is_in_share and not _is_replaced(spec, manifest.volumes)
 
 
 def _is_replaced(spec: VolumeSpec, others: Iterable[VolumeSpec]) -> bool:

@@ -227,6 +227,8 @@ class FormerVolume:
     name: str
     path: str
     is_file: bool
+    is_merged: bool
+    successor: str = ""  # another former volume that was to start with its files; if that one exists, it has them
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,8 @@ import secrets
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
+from functools import partial
 from math import inf
 from pathlib import Path
 
@@ -23,17 +24,19 @@ from mesh.names import NodeId
 from scheduler.agent.assignments import Ledger
 from scheduler.agent.context import RunRole
 from scheduler.agent.replica_files import ReplicaFolder, user_of
+from scheduler.agent.written_files import kept_paths
 from scheduler.containers.model import ContainerRun, Mount
-from scheduler.manifest.manifest import VolumeSpec
+from scheduler.manifest.manifest import FormerVolume, VolumeSpec
 from scheduler.runtimes import procfs
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.process import ProcessRun, read_record
 from scheduler.runtimes.runtime import FILE_BYTES_MAX, Launch, Runtime
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import links, mount_points
+from scheduler.volumes import first_files, links, mount_points, run_files
 from scheduler.volumes.contents import Contents, Place, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
-from scheduler.volumes.steps import may_write
+from scheduler.volumes.run_files import VolumeRun
+from scheduler.volumes.steps import UNNAMED, may_write
 
 LEDGER_S = 5.0
 CHECK_EVERY_S = 1.0
@@ -49,21 +52,6 @@ class AttachRequest:
     run_folder: Path
     run_id: str
     on_wait: Callable[[], None]
-
-
-@dataclass(frozen=True, slots=True)
-class VolumeRun:
-    """The record of a replica's process, a one-off command or an `apps exec` command that uses volumes."""
-
-    run_id: str
-    run_folder: str
-    role: str
-    index: int  # of the cluster state that allowed it
-    folders: list[str]  # by their names on disk
-    work: str  # the folder that holds its links; "" if they are another run's
-    paths: list[str]  # of those links, in the order of `folders`
-    files: list[str]  # those of the paths that stand for one file
-    app: str = ""  # its own app, if that only mounts the volumes
 
 
 class Attachments:
@@ -121,6 +109,8 @@ class Attachments:
             UnavailableError: The app is blocked, a quorum is needed, or an `apps exec` command would have to wait.
         """
         app, wait = request.plan.volume_app, self._waiter()
+        plan = await trio.to_thread.run_sync(run_files.with_mixed_folders, request.plan, request.run_folder.parent)
+        request = replace(request, plan=plan)
         while True:
             async with self.locks[app]:
                 if (record := await self._admit(request)) is not None:
@@ -146,6 +136,8 @@ class Attachments:
         is_fenced = self._ledger.state.applied < await trio.to_thread.run_sync(folders.fence)
         if is_fenced or self._new(plan):
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
+        if await self._are_sources_in_use(plan):
+            return None
         for name in self._new(plan):
             record = self._record(app)
             if record is not None and (record.node != self._me or record.operation is not None):
@@ -199,20 +191,43 @@ class Attachments:
         names = {*(spec.name for spec in plan.volumes), *(mount.volume for mount in mounts)}
         return sorted(name for name in names if record is None or record.volume(name) is None)
 
+    def _sources(self, app: str, spec: VolumeSpec) -> dict[FormerVolume, Path]:
+        """Return the former volumes that hold the latest files for a new one, each with its folder."""
+        record, found = self._record(app), {}
+        passed_on: set[str] = set()
+        for source in spec.sources:
+            volume = None if record is None else record.volume(source.name)
+            if volume is not None or source.successor in passed_on:
+                passed_on.add(source.name)
+            if volume is not None and source.successor not in passed_on:
+                found[source] = self.folders(app).content(volume.name, volume.folder)
+        return found
+
+    async def _are_sources_in_use(self, plan: ReplicaPlan) -> bool:
+        new = [spec for spec in plan.volumes if spec.name in self._new(plan)]
+        if not (sources := {folder.name for spec in new for folder in self._sources(plan.app, spec).values()}):
+            return False
+        return any(sources.intersection(run.folders) for run, _ in await self.live(plan.app))
+
     async def _create(self, request: AttachRequest, name: str) -> None:
         """Create a folder, and then record it. From then on, its absence is an error."""
         plan, app = request.plan, request.plan.volume_app
         place = Place(self.folders(app), name, secrets.token_hex(8))
         if request.work is None and (plan.container is None or request.role == "exec"):
             raise UnavailableError(f"volume {name} of {app} was removed")
+        spec = next((each for each in plan.volumes if each.name == name), UNNAMED)
+        sources = self._sources(app, spec)
+        if missing := [each.name for each, folder in sources.items() if not folder.is_dir()]:
+            raise missing_folder(app, missing[0])
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(place.folders.prepare)
             if request.work is None or plan.container is not None:
                 await self._contents.make_empty(place, has_owners=True)
             else:
-                spec = next(each for each in plan.volumes if each.name == name)
                 owner = self._sandbox.owner_of(user_of(plan))
-                await trio.to_thread.run_sync(links.create_volume, request.work, spec, place.content, owner)
+                await trio.to_thread.run_sync(
+                    first_files.create_volume, request.work, spec, place.content, owner, sources
+                )
             try:
                 entry = for_volumes(AddVolume(app, name, place.folder))
                 await self._ledger.propose(entry, deadline=trio.current_time() + LEDGER_S)
@@ -222,7 +237,11 @@ class Attachments:
                 await self._contents.delete(place)
                 if not isinstance(error, ConflictError):  # otherwise another node was first
                     raise
+                sources = {}
         await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
+        for source, folder in sources.items():
+            if source.is_merged and any(each.name == source.name for each in plan.volumes):
+                await trio.to_thread.run_sync(first_files.remove_moved, source, folder, spec)
 
     async def _link(self, request: AttachRequest, record: AppVolumes) -> Callable[[Launch], Launch]:
         plan, folders = request.plan, self.folders(record.app)
@@ -232,18 +251,24 @@ class Attachments:
         paths, files = [spec.path for spec in linked], [spec.path for spec in linked if spec.is_file]
         work, other = str(request.work or "") if linked else "", "" if plan.app == record.app else plan.app
         run = VolumeRun(request.run_id, str(request.run_folder), request.role, index, names, work, paths, files, other)
+        if merged := [spec.path for spec in linked if spec.is_merged]:
+            run = replace(run, merged=merged, excluded=sorted(kept_paths(plan)))
 
         def prepare() -> None:
             for spec in linked:
                 owner = self._sandbox.owner_of(user_of(plan))
                 links.give_volume(contents[spec.name], owner)
             if linked and request.work is not None:
+                if not any(folder.parent == request.work.parent for folder in running):
+                    run_files.take_files(request.work, plan, contents)
                 mount_points.place_volumes(request.work, plan, contents, self._sandbox, running)
             folders.prepare()
-            (folders.runs / run.run_id).write_text(json.dumps(asdict(run)))
+            (folders.runs / run.run_id).write_text(json.dumps(run.stored()))
 
         running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
         contents |= await self._file_copies(request, record)
+        if merged:
+            await self._collect_live(record.app)
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
         add = mount_points.with_folders if plan.container is None else _with_mounts
@@ -271,7 +296,7 @@ class Attachments:
 
     async def live(self, app: str) -> list[tuple[VolumeRun, ProcessRun]]:
         """Return the runs that have not ended, and forget the others. The caller holds the app's lock."""
-        found, known = [], self.runs.get(app, {})
+        found, known, has_new_files = [], self.runs.get(app, {}), False
         for run in list(known.values()):
             folder = Path(run.run_folder)
             facts = await trio.to_thread.run_sync(read_record, folder)
@@ -283,6 +308,9 @@ class Attachments:
             await self._collect(app, run)
             (self.folders(app).runs / run.run_id).unlink(missing_ok=True)
             del known[run.run_id]
+            has_new_files = has_new_files or bool(run.merged and run.work)
+        if has_new_files:
+            await self._refresh(app, [run for run, _ in found if run.role == "replica"])
         return found
 
     async def release(self, app: str) -> None:
@@ -296,13 +324,60 @@ class Attachments:
             self._note("volume.failed", f"cannot update the list of the runs of {app}: {error}")
 
     async def _collect(self, app: str, run: VolumeRun) -> None:
-        """Move a file that an ended run saved by renaming it over its link into the volume."""
-        for folder, path in zip(run.folders, run.paths, strict=True) if run.work else ():
-            spec = VolumeSpec(folder.partition(".")[0], path, is_file=path in run.files)
+        """Put what an ended run has written beside its volumes' links and mounts into the volumes."""
+        if not run.work:
+            return
+        for path in run.paths:
             try:
-                await trio.to_thread.run_sync(links.collect, Path(run.work), spec, self.folders(app).path / folder)
-            except (FailedError, OSError) as error:
+                await trio.to_thread.run_sync(
+                    partial(run_files.collect, run, self.folders(app).path, path, has_ended=True)
+                )
+            except FailedError as error:
                 self._note("volume.failed", f"what {app} wrote to {path} is not kept: {error}")
+
+    async def _collect_live(self, app: str) -> None:
+        """Do the same for the running replica, and leave its files as they are. The caller holds the app's lock."""
+        volumes = self.folders(app).path
+        for run, _ in await self.live(app):
+            if run.role == "replica" and run.work:
+                for path in (*run.files, *run.merged):
+                    await trio.to_thread.run_sync(partial(run_files.collect, run, volumes, path, has_ended=False))
+
+    async def collect(self, app: str) -> None:
+        """Bring an app's `file` and `writes` volumes up to date, as for a snapshot."""
+        async with self.locks[app]:
+            await self._collect_live(app)
+
+    async def _refresh(self, app: str, replicas: list[VolumeRun]) -> None:
+        for run in replicas:
+            await trio.to_thread.run_sync(run_files.refresh, run, self.folders(app).path)
+
+    async def has_unlinked_database(self, app: str) -> bool:
+        """Return whether the replica must start again before another run may open its databases."""
+        async with self.locks[app]:
+            for run, _ in await self.live(app):
+                if run.role == "replica" and run.merged:
+                    return await trio.to_thread.run_sync(run_files.has_unlinked_database, run, self.folders(app).path)
+        return False
+
+    async def take_over(self, plan: ReplicaPlan, work: Path) -> None:
+        """Put the files of a replica that has ended into these volumes, and create those that are new.
+
+        Raises:
+            ConflictError: The app's volumes are on another node, or an operation holds them.
+        """
+        app = plan.app
+        async with self.locks[app]:
+            await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
+            plan = await trio.to_thread.run_sync(run_files.with_mixed_folders, plan, work.parent)
+            for name in self._new(plan):
+                await self._create(AttachRequest(plan, "replica", work, work, "", lambda: None), name)
+            record = self._record(app)
+            if record is None or self._new(plan) or record.node != self._me or record.operation is not None:
+                raise ConflictError(f"the volumes of {app} are on another node, or are being moved or replaced")
+            contents = {name: place.content for name, place in self._places(plan, record).items()}
+            await trio.to_thread.run_sync(run_files.take_files, work, plan, contents)
+            await self._refresh(app, [run for run, _ in await self.live(app) if run.role == "replica"])
 
     async def fence(self, app: str) -> None:
         """Make the next start ask the leader. After a restart, this node's cluster state may be an older one."""
@@ -335,6 +410,7 @@ class Attachments:
                     asked.append(process)
                     if not await process.pause():
                         asked.remove(process)
+                await self._collect_live(app)
                 yield
             finally:
                 with trio.CancelScope(shield=True):

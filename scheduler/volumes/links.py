@@ -1,4 +1,4 @@
-"""Gives a new volume its first files, and collects a file that has replaced its link. It blocks.
+"""Checks the path of a process app's volume, and collects a file that has replaced its link. It blocks.
 
 The source and the app decide what is in that folder, so no link in it is followed.
 """
@@ -6,42 +6,23 @@ The source and the app decide what is in that folder, so no link in it is follow
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path, PurePosixPath
 
 from mesh.errors import FailedError
-from scheduler.agent.closed_folders import remove_tree
+from mesh.loop.linux_calls import sync_file_system
+from scheduler.agent.app_tree import UnlessGone, entry
+from scheduler.agent.file_kinds import JOURNALS
 from scheduler.agent.replica_files import read_mounts
-from scheduler.builds.trees import copy_tree
 from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes.fixed_paths import is_volume_target
 from scheduler.runtimes.messages import BUILD_FAILED
-from scheduler.volumes.folders import sync_path
+from scheduler.volumes.file_copies import remove, replacing, share
 
 
-def create_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) -> None:
-    """Create a volume's folder with what the source has at its path. Nothing may be running in `work`."""
-    with checked_path(work, spec, content.parent, owner) as place, ExitStack() as undo:
-        undo.callback(remove_tree, content)
-        if place.is_dir() and not place.is_symlink():
-            copy_tree(place, content, owner)
-        else:
-            content.mkdir(mode=0o700)
-            if place.is_file() and not place.is_symlink():
-                shutil.copy2(place, content / place.name)
-        give_volume(content, owner)
-        for folder, _, names in os.walk(content):
-            for path in (Path(folder), *(Path(folder) / name for name in names)):
-                if not path.is_symlink():
-                    sync_path(path)
-        sync_path(content.parent)
-        undo.pop_all()
-
-
-def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
-    """Put a file that has replaced the volume's link into the volume, and restore the link.
+def collect(work: Path, spec: VolumeSpec, content: Path, *, has_ended: bool) -> None:
+    """Put a file that has replaced the volume's link into the volume. Restore the link if the run has ended.
 
     Raises:
         FailedError: Something else has replaced the link.
@@ -53,9 +34,30 @@ def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
             return
         if not spec.is_file:
             raise FailedError("the app replaced the volume's link with a folder")
-        place.rename(content / place.name)
-        sync_path(content)
-        place.symlink_to(content / place.name)
+        for suffix in (*JOURNALS, ""):
+            own, kept = Path(f"{place}{suffix}"), content / f"{place.name}{suffix}"
+            if not os.path.lexists(own):
+                kept.unlink(missing_ok=True)
+            elif not (os.path.lexists(kept) and os.path.samestat(own.lstat(), kept.lstat())):
+                share(work, spec.path + suffix, content, kept.name)
+        if has_ended:
+            sync_file_system(content)
+            with replacing(work, spec.path) as fresh:
+                fresh.symlink_to(content / place.name)
+            for suffix in JOURNALS:
+                remove(work, spec.path + suffix)
+
+
+def remove_link(work: Path, path: str, volumes: Path) -> None:
+    """Remove the link at this path, if it leads to a volume."""
+    with UnlessGone(), entry(work, path) as place:
+        if place.is_symlink() and is_volume_link(place, volumes):
+            place.unlink()
+
+
+def is_volume_link(link: Path, volumes: Path) -> bool:
+    target = link.readlink()
+    return target.is_relative_to(volumes) or is_volume_target(target)
 
 
 def give_volume(content: Path, owner: int | None) -> None:
@@ -97,7 +99,7 @@ def checked_path(work: Path, spec: VolumeSpec, volumes: Path, owner: int | None)
                 os.chown(folder, owner, owner)
         place = folder / path.name
         if place.is_symlink():
-            if not (place.readlink().is_relative_to(volumes) or is_volume_target(place.readlink())):
+            if not is_volume_link(place, volumes):
                 raise _unusable(spec, f"{path} is a symbolic link", "remove the link, or change the path")
         elif place.exists() and spec.is_file and not place.is_file():
             raise _unusable(spec, f"{path} is not a file", "use `path` for a folder")

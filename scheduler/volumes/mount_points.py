@@ -99,7 +99,8 @@ def with_folders(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]
         variables[f"FREECLOUD_VOLUME_{spec.name.upper().replace('-', '_')}"] = str(folder)
     specs = [spec for spec in plan.volumes if not spec.is_merged]
     # The paths on the machine stay usable too, because an app that has resolved a link may have stored them.
-    writable = (*launch.writable, *(contents[spec.name] for spec in specs))
+    # The databases of a `writes` volume are links to them.
+    writable = (*launch.writable, *(contents[spec.name] for spec in plan.volumes))
     launch = replace(launch, environment={**launch.environment, **variables}, writable=writable, user=user_of(plan))
     return _with_binds(launch, specs, mounts)
 

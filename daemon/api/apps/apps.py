@@ -155,6 +155,8 @@ async def take_bundle(call: Call) -> Bundle:
 
 async def scale_app(call: Call) -> Scaled:
     wanted = await json_of(call, SCALE)
+    if wanted["replicas"] > 1:
+        await call.services.volumes.written.keep_if_possible(call.path("name"))
     deadline = change_deadline(call.services)
     await call.services.scheduler.scale(call.path("name"), wanted["replicas"], deadline=deadline)
     scaled: Scaled = {"name": call.path("name"), "replicas": wanted["replicas"]}
@@ -187,6 +189,7 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
     services, indexes = call.services, dict[str, int]()
     for app in (name, *process_apps(services.ledger.state, name)):  # they share its secrets
         if app == name or not services.ledger.state.runs.is_stopped(app):
+            await services.volumes.written.keep_if_possible(app)
             indexes[app] = await services.scheduler.restart(app, deadline=change_deadline(services))
     return Lines(lambda emit: follow_restarts(call.services, indexes, emit))
 

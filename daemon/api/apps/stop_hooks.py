@@ -1,10 +1,12 @@
-"""Checks what a stop of this node would do to apps, and which deploys, builds and jobs it would interrupt."""
+"""Checks what a stop of this node would do to apps, and which jobs it would interrupt. Keeps their data."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 
-from consensus.ledger.records import ReleaseState
+import trio
+
+from consensus.ledger.records import Member, ReleaseState
 from daemon.api.services import NodeHooks, Services
 from daemon.backup.command_lock import is_command_running
 from daemon.cluster.stop_report import StopReport
@@ -80,4 +82,21 @@ def _check_jobs(services: Services, report: StopReport) -> None:
                 report.wait("job", f"{command} of {run.app} is running")
 
 
-NODE_HOOKS = NodeHooks(check_stop=_check_stop)
+async def _keep_own_data(services: Services) -> None:
+    """Give volumes to the data of this node's replicas, so that a drain does not start them empty elsewhere."""
+    async with trio.open_nursery() as nursery:
+        for app in {replica.plan.app for replica in services.runner.replicas()}:
+            nursery.start_soon(services.volumes.written.keep_if_possible, app)
+
+
+async def _keep_data_on(services: Services, member: Member) -> list[str]:
+    """Do the same for any member, and refuse its drain if an app there has data and cannot have a volume."""
+    from daemon.deploys.steps.written_data import keep_written_data
+
+    assignments, notices = services.ledger.state.assignments.values(), []
+    for app in sorted({each.app for each in assignments if each.node == member.node_id}):
+        notices += await keep_written_data(services, app, node=member.node_id)
+    return notices
+
+
+NODE_HOOKS = NodeHooks(check_stop=_check_stop, before_drain=_keep_own_data, drain_warnings=_keep_data_on)

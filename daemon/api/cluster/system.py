@@ -89,6 +89,7 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
             await emit(_line("moving apps to other nodes"))
         try:
             await services.ledger.read_barrier(deadline=deadline_in(CATCH_UP_S))
+            await _prepare_drain(services, DRAIN_TIMEOUT_S if drain else SHORT_WAIT_S)
             # A node that the user drained stays drained at the next boot.
             if services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
@@ -117,6 +118,13 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
     return warnings
 
 
+async def _prepare_drain(services: Services, limit_s: float) -> None:
+    with trio.move_on_after(limit_s):
+        for hooks in node_hooks(services):
+            if hooks.before_drain is not None:
+                await hooks.before_drain(services)
+
+
 async def move_apps(services: Services, timeout_s: float) -> bool:
     """Drain this node because its machine shuts down, and wait only while replicas can move.
 
@@ -133,6 +141,7 @@ async def move_apps(services: Services, timeout_s: float) -> bool:
     with trio.move_on_after(limit_s) as scope:
         try:
             await services.ledger.read_barrier(deadline=deadline_in(QUORUM_S))
+            await _prepare_drain(services, limit_s / 2)
             if has_begun := services.ledger.state.members[me].status is MemberStatus.ACTIVE:
                 await trio.to_thread.run_sync(note_drained, services.home)
                 await _set_draining(services, True, deadline_in(QUORUM_S), UNTIL_OUT)

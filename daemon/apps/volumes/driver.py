@@ -14,7 +14,7 @@ from daemon.apps.volumes.snapshots import Snapshots
 from daemon.apps.volumes.usage import Usage
 from mesh.errors import ConflictError, FailedError, FreecloudError
 from scheduler.manifest.manifest import GRACE_S_MAX
-from scheduler.volumes.attachments import VolumeRun
+from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.steps import may_write, next_step
 
 RETRY_S = 1.0

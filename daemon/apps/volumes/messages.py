@@ -9,10 +9,12 @@ from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
+from scheduler.manifest.manifest import VolumeSpec
 
 PIECE_BYTES = 64 * 1024
 
 MESSAGES = Codec(Limits(total_bytes_max=PIECE_BYTES + 1024, text_bytes_max=64, bytes_max=PIECE_BYTES, items_max=8))
+FILE_MESSAGES = Codec(Limits(total_bytes_max=256 * 1024, text_bytes_max=1024, items_max=2048))
 
 
 @MESSAGES.message("volumes.take-snapshot")
@@ -43,6 +45,29 @@ class ReadFolder:
 class Piece:
     content: bytes = field(repr=False)
 
+
+@FILE_MESSAGES.message("volumes.keep-files", level=31)
+@dataclass(frozen=True, slots=True)
+class KeepFiles:
+    """Asks for the data that a replica has written outside its volumes."""
+
+    replica_id: str
+    may_keep: bool  # give the data a volume, instead of naming it
+    wanted: tuple[VolumeSpec, ...] = ()  # the new volumes of the app's next release
+
+
+@FILE_MESSAGES.message("volumes.kept-files", level=31)
+@dataclass(frozen=True, slots=True)
+class KeptFiles:
+    added: tuple[str, ...] = ()  # a sentence for each volume that the app has got
+    names: tuple[str, ...] = ()  # the first of the files that no volume keeps
+    count: int = 0  # of all those files
+
+
+KEEP_FILES = Method(
+    "volumes.keep-files", KeepFiles, KeptFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM
+)
+"""Its first response is empty, and shows that the node answers."""
 
 TAKE_SNAPSHOT = Method(
     "volumes.take-snapshot", TakeSnapshot, SnapshotTaken, MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM

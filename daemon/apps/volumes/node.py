@@ -25,9 +25,10 @@ from mesh.errors import FailedError, FreecloudError, MissingError, UnavailableEr
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.runner import Runner
-from scheduler.volumes.attachments import Attachments, VolumeRun
+from scheduler.volumes.attachments import Attachments
 from scheduler.volumes.contents import Contents, Place
 from scheduler.volumes.folders import apps_in
+from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.tools.tools import VolumeTools
 from storage.objects.service import Files
 

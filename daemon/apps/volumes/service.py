@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import trio
 
 from consensus.ledger.features.volume_records import AppVolumes, Reason, SnapshotPart
 from daemon.apps.images.service import ImageService
@@ -20,6 +22,7 @@ from daemon.apps.volumes.messages import (
     SnapshotTaken,
     TakeSnapshot,
 )
+from daemon.apps.volumes.written_data import WrittenData
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from mesh.errors import MissingError, ProtocolError
@@ -27,7 +30,9 @@ from mesh.names import NodeId
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.agent.context import RunRole
 from scheduler.agent.kept.model import KeptFolder
+from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.runner import Runner
+from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Launch
 from storage.objects.service import Files
@@ -50,6 +55,7 @@ class VolumeService:
         self._channel = channel
         self._images = images
         self._loaded: VolumeNode | None = None
+        self.written = WrittenData(core, runner, lambda: self._node.context.attachments, server)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
 
@@ -62,7 +68,13 @@ class VolumeService:
         return self._loaded
 
     async def run(self) -> None:
-        """Wait until this node has work to do for a volume, and then do it until cancelled."""
+        """Look after this node's volumes, and after the data that has none yet, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.written.run)
+            await self._run_node()
+
+    async def _run_node(self) -> None:
+        """Wait until this node has work to do for a volume, and then do it."""
         core, wait = self._core, self._core.change_signal.reader()
         if not core.home.volumes.exists():
             while self._loaded is None and not self._has_work():
@@ -74,7 +86,8 @@ class VolumeService:
         has_garbage = bool(state.dead_repositories) or any(each.operation.upload for each in state.outcomes)
         return bool(state.folders_on(self._core.identity.node_id)) or (has_garbage and self._core.ledger.is_leader)
 
-    def attach(
+    @asynccontextmanager
+    async def attach(
         self,
         plan: ReplicaPlan,
         role: RunRole,
@@ -82,11 +95,18 @@ class VolumeService:
         run_folder: Path,
         run_id: str,
         on_wait: Callable[[], None],
-    ) -> AbstractAsyncContextManager[Callable[[Launch], Launch]]:
+    ) -> AsyncIterator[Callable[[Launch], Launch]]:
         """See `scheduler.agent.context.Volumes`."""
         from scheduler.volumes.attachments import AttachRequest
 
-        return self._node.context.attachments.attach(AttachRequest(plan, role, work, run_folder, run_id, on_wait))
+        if role == "one-off" and any(each.is_merged or each.is_found for each in plan.volumes):
+            await self.written.before_one_off(plan.app)
+        request = AttachRequest(plan, role, work, run_folder, run_id, on_wait)
+        async with self._node.context.attachments.attach(request) as with_volumes:
+            yield with_volumes
+
+    async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder) -> tuple[VolumeSpec, ...]:
+        return await self.written.keep_ended(plan, folder)
 
     async def release(self, app: str) -> None:
         await self._node.context.attachments.release(app)

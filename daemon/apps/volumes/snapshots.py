@@ -127,6 +127,7 @@ class Snapshots:
         volumes = await trio.to_thread.run_sync(self._present, volumes_to_save(record, specs, reason), reason)
         if not volumes and not step[0]:
             return 0
+        await context.attachments.collect(app)
         read_at = trio.current_time()
         read_times = []
 

@@ -17,8 +17,9 @@ from mesh.loop.sleep import sleep_on_grid
 from mesh.sizes import manifest_size
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
 from scheduler.agent.replica_files import read_mounts
-from scheduler.volumes.attachments import VolumeRun, missing_folder
+from scheduler.volumes.attachments import missing_folder
 from scheduler.volumes.contents import Place
+from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.steps import UNNAMED
 
 MEASURE_EVERY_S = 5.0
@@ -85,14 +86,11 @@ class Usage:
         problems = []
         for run, path in ((each, path) for each in runs if each.role == "replica" for path in each.paths):
             with suppress(OSError):  # the replica has ended
-                if path not in run.files and path in read_mounts(Path(run.work)):
+                if path in run.files or path in run.merged or path in read_mounts(Path(run.work)):
                     continue
                 if not (link := Path(run.work, path)).is_symlink() and link.exists():
-                    effect = (
-                        "snapshots miss its changes until it stops" if path in run.files else "its data is not kept"
-                    )
                     problems.append(
-                        f"the app replaced the link {path}, so {effect} (make its parent folder the volume)"
+                        f"the app replaced the link {path}, so its data is not kept (use `writes: {path}` instead)"
                     )
         return problems
 

@@ -21,6 +21,7 @@ from daemon.deploys.steps.resources import lock_packages, open_resources, revoke
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
+from daemon.deploys.steps.written_data import keep_written_data
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -85,6 +86,7 @@ async def release_one_app(
 ) -> None:
     """Do the work of `create_release` for the draft's own app."""
     name = draft.manifest.name
+    draft = await _keep_written_data(services, draft, make_draft, emit)
     notices, images = volume_notices(services, draft), None
     await reclaim_secrets(services, name)
     for attempt in range(ATTEMPTS):
@@ -129,6 +131,19 @@ async def release_one_app(
     await _claim_domains(services, draft, f"release {deployed.release} was created, and runs without that domain")
     await follow_release(services, name, deployed.release, emit, host=caller.host)
     await revoke_unused_databases(services, name)
+
+
+async def _keep_written_data(
+    services: AppComponents, draft: Draft, make_draft: Callable[[], Awaitable[Draft]], emit: Emit[DeployLine]
+) -> Draft:
+    """Give volumes to what the running release has written, and return a draft that has them too."""
+    if draft.base is None:
+        return draft
+    name = draft.manifest.name
+    if notices := await keep_written_data(services, name, draft.manifest):
+        await emit(deploy_line(name, None, "keeping the files that the app has written", output=notices))
+    is_amended = services.ledger.state.releases.get((name, draft.base.number)) != draft.base
+    return await make_draft() if is_amended else draft
 
 
 async def _guard_migration(services: AppComponents, draft: Draft) -> Draft:

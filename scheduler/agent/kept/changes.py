@@ -63,9 +63,7 @@ async def _written(
     """Return the files that a process has written outside its volumes and caches, and those that are worth keeping."""
     if not folder.work.exists() or (plan is not None and plan.runtime == STATIC):
         return (), ()
-    excluded: set[str] = set()
-    if plan is not None:
-        excluded = {*(each.path for each in plan.volumes), *(each.path for each in plan.folders)}
+    excluded = set[str]() if plan is None else written_files.kept_paths(plan)
     if "." in excluded:
         return (), ()
     inventory = await _inventory(plan, around, folder)

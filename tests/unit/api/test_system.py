@@ -108,7 +108,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         groups=SimpleNamespace(wait_for_handovers=never_done),
         is_ending=lambda: is_ending,
         config=SimpleNamespace(limits=NodeLimits()),
-        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint, resume=lambda: None),
+        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint, resume=lambda: None, replicas=tuple),
     )
     view.is_indirect = False
 

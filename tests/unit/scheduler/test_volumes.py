@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from mesh.errors import FailedError, ManifestError
+from scheduler.agent.written_files import write_inventory
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import VolumeSpec, decode_manifest, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.settings import settings_of
-from scheduler.volumes.links import create_volume
+from scheduler.volumes import first_files
 from scheduler.volumes.mount_points import link_volume
 
 HEAD = "name: notes\ncommand: serve\n"
@@ -34,6 +35,9 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
         ("volumes: {data: .}", "relative path inside"),
         ("volumes: {data: {size: 1Gi}}", "either `path`"),
         ("volumes: {a: data, b: data/b}", "overlap"),
+        ("volumes: {a: data, b: {writes: data/b}}", "overlap"),
+        ("volumes: {a: {writes: .}, b: {writes: ./}}", "overlap"),
+        ("volumes: {a: {writes: data, path: data}}", "either `path`"),
         ("volumes: {a: {path: a, failover: 1m}, b: b}", "same `failover`"),
         ("volumes: {a: {path: a, failover: 1m, snapshots: off}}", "needs snapshots"),
         ("volumes: {a: {path: a, failover: 5s}}", "between 30s"),
@@ -45,6 +49,11 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
 def test_a_mistake_is_named(lines, problem):
     with pytest.raises(ManifestError, match=problem):
         parse(HEAD + lines)
+
+
+def create_volume(work, spec, content, owner):
+    write_inventory(work.parent, work)
+    first_files.create_volume(work, spec, content, owner, {})
 
 
 @pytest.fixture

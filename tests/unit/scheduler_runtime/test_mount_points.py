@@ -51,7 +51,7 @@ def test_links_become_mounts_only_when_nothing_in_the_folder_uses_them(launch, c
     place_volumes(work, PLAN, contents, MOUNTING, [work.with_name("exec-2")])
     targets = {bind.source: str(bind.target) for bind in with_folders(launch, PLAN, contents).binds}
     assert targets == {contents["data"]: "/app/var/data", contents["db"]: "/app-volumes/db"}
-    collect(work, DATA, contents["data"])
+    collect(work, DATA, contents["data"], has_ended=True)
     assert (work / "var/data").is_dir()
 
 
@@ -78,7 +78,7 @@ def test_a_writes_volume_is_neither_mounted_nor_linked(launch, contents):
     plan = replace(PLAN, volumes=(replace(DATA, is_merged=True),))
     place_volumes(launch.work, plan, contents, MOUNTING, [])
     given = with_folders(launch, plan, contents)
-    assert (list(launch.work.iterdir()), given.binds, given.writable) == ([], (), ())
+    assert (list(launch.work.iterdir()), given.binds, given.writable) == ([], (), (contents["data"],))
     assert given.environment["FREECLOUD_VOLUME_DATA"] == "/app/var/data"
 
 

@@ -1,0 +1,197 @@
+"""Gives volumes to the data that a process app has written in its replica's folder on this node.
+
+The volumes are added to the app's stored releases, so that a rollback has them too. The replica then starts again in
+its own folder, and creates them from its files as it creates any new volume.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import trio
+
+from consensus.ledger.ledger_entries import AmendRelease
+from daemon.apps.volumes.context import LEDGER_S
+from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
+from gossip.record import ReplicaHealth
+from mesh.errors import FailedError
+from scheduler.agent import replica_files
+from scheduler.agent.replica import Replica
+from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.runner import Runner
+from scheduler.agent.written_files import kept_paths, load_inventory, shipped_folders, written_below, written_files
+from scheduler.manifest.found_volumes import volume_obstacle, with_added
+from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest, encode_manifest
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.volumes.attachments import Attachments
+from scheduler.volumes.choice import can_take_over, covers, volumes_for
+
+ATTACH_S = 3600.0
+"""For the replica to stop, and for the files of former volumes to be copied."""
+
+START_S = 30.0
+"""The wait for the replica to be healthy again. The caller goes on without that."""
+
+CHECK_EVERY_S = 1.0
+
+
+class Keeper:
+    """Turns the data in the folders of this node's replicas into volumes."""
+
+    def __init__(self, core: NodeCore, runner: Runner, attachments: Callable[[], Attachments]) -> None:
+        self._core = core
+        self._runner = runner
+        self._attachments = attachments
+        self._locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+
+    async def keep(self, replica: Replica, wanted: Sequence[VolumeSpec]) -> list[VolumeSpec]:
+        """Attach volumes to all of a replica's data, and return those that are new.
+
+        Args:
+            wanted: The new volumes of the app's next release. Those that have files to start with are attached now.
+
+        Raises:
+            FailedError: The volumes cannot be on this node, or the replica does not start with them.
+        """
+        app = replica.plan.app
+        async with self._locks[app]:
+            await self._attach(replica)  # completes an earlier call that a restart of the daemon has cut short
+            plan, folder = replica.plan, replica.folder
+            data = (await written_files(plan, self._runner.context, folder)).data
+            added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
+            added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
+            if added:
+                await self._check_home(app, data)
+                await self._amend(plan, added)
+                await self._attach(replica)
+            elif any(each.is_merged or each.is_found for each in plan.volumes):
+                await self.link_databases(replica)
+            return added
+
+    async def link_databases(self, replica: Replica) -> None:
+        """Restart a replica that has created a SQLite database in a `writes` volume, which makes that a link."""
+        if await self._attachments().has_unlinked_database(replica.plan.app):
+            await replica.restart_in_place()
+            await self._wait_until_started(replica)
+
+    async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
+        """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""
+        await self._check_home(plan.app, data)
+        manifest, record = self._manifest(plan.app), self._core.ledger.state.volumes.apps.get(plan.app)
+        added = await self._volumes_for(data, plan, folder, manifest.volumes)
+        needed = [each for each in with_added(manifest, added).volumes if any(covers(each, path) for path in data)]
+        own = [each for each in plan.volumes if record is not None and record.volume(each.name) is not None]
+        plan = replace(plan, volumes=with_added(replace(manifest, volumes=tuple(own)), needed).volumes)
+        sandbox = self._runner.context.sandbox
+        await trio.to_thread.run_sync(replica_files.make_folder, folder, sandbox, replica_files.user_of(plan))
+        await self._attachments().take_over(plan, folder.work)
+        if added:
+            await self._amend(plan, added)
+        for successor in self._runner.replicas():
+            if successor.plan.app == plan.app and self._lacks_volumes(successor):
+                await successor.restart_in_place()
+        return plan.volumes
+
+    async def _has_first_files(self, spec: VolumeSpec, plan: ReplicaPlan, folder: ReplicaFolder) -> bool:
+        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        if (record is not None and record.volume(spec.name) is not None) or not folder.work.exists():
+            return False
+        if spec.sources:
+            return can_take_over(spec)
+        inventory = await load_inventory(plan, self._runner.context, folder)
+        top = (spec.path.rpartition("/")[0] or ".") if spec.is_file else spec.path
+        written = await trio.to_thread.run_sync(written_below, folder.work, inventory, top, kept_paths(plan))
+        return any(covers(spec, path) for path in written)
+
+    async def _volumes_for(
+        self, data: Sequence[str], plan: ReplicaPlan, folder: ReplicaFolder, present: Sequence[VolumeSpec]
+    ) -> list[VolumeSpec]:
+        if not data:
+            return []
+        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        names = [] if record is None else [each.name for each in record.volumes]
+        shipped = shipped_folders(await load_inventory(plan, self._runner.context, folder))
+        shares = [each.path for each in plan.folders]
+        return await trio.to_thread.run_sync(volumes_for, data, shipped, present, shares, names)
+
+    async def _check_home(self, app: str, data: Sequence[str]) -> None:
+        await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
+        state = self._core.ledger.state
+        record = state.volumes.apps.get(app)
+        if record is None or (record.node == self._core.identity.node_id and record.operation is None):
+            return
+        what = f"cannot keep {data[0] if data else 'the files'} of {app} in a volume"
+        if record.operation is not None:
+            raise FailedError(what, why=f"a {record.operation.kind.value} of its volumes is in progress")
+        here = state.members[self._core.identity.node_id].name
+        raise FailedError(
+            what,
+            why=f"its replica is on {here}, and its other volumes are on {state.members[record.node].name}",
+            hint=f"run `freecloud volumes move {app} {here}` first",
+        )
+
+    async def _amend(self, plan: ReplicaPlan, added: Sequence[VolumeSpec]) -> None:
+        """Add volumes to the releases that run or can run with them. The replica's own comes last."""
+        ledger, app = self._core.ledger, plan.app
+        numbers = [number for name, number in ledger.state.releases if name == app]
+        for number in sorted(numbers, key=lambda each: each == plan.release):
+            release, known = ledger.state.releases.get((app, number)), ledger.state.apps.get(app)
+            if release is None or known is None:
+                continue
+            manifest = decode_manifest(release.manifest)
+            is_in_use = number in (plan.release, known.current)
+            if manifest.container is not None or (volume_obstacle(manifest, 1) and not is_in_use):
+                continue
+            amended = encode_manifest(with_added(manifest, added))
+            deadline = deadline_in(LEDGER_S)
+            committed = await ledger.propose(AmendRelease(app, number, release.created_ms, amended), deadline=deadline)
+            await ledger.wait_index(committed.index, deadline=deadline)
+        for spec in added:
+            self._core.events.add("volume.added", describe(app, spec))
+
+    async def _attach(self, replica: Replica) -> None:
+        """Restart a replica whose release has gained volumes, and wait until those exist."""
+        if not self._lacks_volumes(replica):
+            return
+        wait, app = self._core.change_signal.reader(), replica.plan.app
+        with trio.move_on_after(ATTACH_S):
+            while self._lacks_volumes(replica):
+                await replica.restart_in_place()
+                await wait(trio.current_time() + CHECK_EVERY_S)
+            while not replica.retiring and not self._has_folders(replica.plan):
+                if replica.report.health in (ReplicaHealth.BACKING_OFF, ReplicaHealth.FAILED):
+                    raise FailedError(f"cannot put the files of {app} into a volume", why=replica.report.detail)
+                await wait(trio.current_time() + CHECK_EVERY_S)
+            await self._wait_until_started(replica)
+            return
+        raise FailedError(f"cannot put the files of {app} into a volume", why=f"it took more than {ATTACH_S:g} s")
+
+    async def _wait_until_started(self, replica: Replica) -> None:
+        wait = self._core.change_signal.reader()
+        with trio.move_on_after(START_S):
+            while replica.report.health is ReplicaHealth.STARTING:
+                await wait(trio.current_time() + CHECK_EVERY_S)
+
+    def _lacks_volumes(self, replica: Replica) -> bool:
+        return not replica.retiring and self._runner.context.current_plan(replica.plan).volumes != replica.plan.volumes
+
+    def _has_folders(self, plan: ReplicaPlan) -> bool:
+        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        return record is not None and all(record.volume(each.name) is not None for each in plan.volumes)
+
+    def _manifest(self, app: str) -> Manifest:
+        state = self._core.ledger.state
+        if app not in state.apps:
+            raise FailedError(f"app {app} was removed")
+        return decode_manifest(state.releases[app, state.apps[app].current].manifest)
+
+
+def describe(app: str, spec: VolumeSpec) -> str:
+    """Say what a new volume holds."""
+    if not spec.is_found:
+        return f"the volume {app}/{spec.name} starts with the files that {app} has at {spec.path}"
+    place = "its own folder" if spec.path == "." else f"{spec.path}/"
+    return f"{app} has written data in {place}, which is now kept in the volume {app}/{spec.name}"

@@ -1,0 +1,189 @@
+"""Looks for data that no volume keeps in the folders of process apps: on request, at a replica's end, and regularly."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.ledger.records import Assignment, ReleaseState
+from daemon.apps.volumes.messages import KEEP_FILES, KeepFiles, KeptFiles
+from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
+from daemon.cluster.member_status import observed
+from gossip.record import ReplicaHealth
+from mesh.errors import FailedError, FreecloudError, UnavailableError, UpgradeNeeded
+from mesh.faults import Isolation
+from mesh.rpc.server import Caller, RpcServer
+from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.runner import Runner
+from scheduler.manifest.manifest import STATIC, Manifest, VolumeSpec, decode_manifest
+from scheduler.runtimes.messages import ReplicaPlan
+
+if TYPE_CHECKING:
+    from daemon.apps.volumes.keeper import Keeper
+    from scheduler.agent.replica import Replica
+    from scheduler.volumes.attachments import Attachments
+
+LOOK_EVERY_S = 60.0
+LOOK_SHARE_MAX = 0.001
+"""Of one core. The regular look is rarer on a node with large folders."""
+
+ANSWER_S = 10.0
+KEEP_S = 2 * 3600.0
+NAMES_MAX, NAME_CHARACTERS_MAX = 5, 200
+
+
+class WrittenData:
+    """Asks any node about the folder of a replica, and answers for those on this node."""
+
+    def __init__(
+        self, core: NodeCore, runner: Runner, attachments: Callable[[], Attachments], server: RpcServer
+    ) -> None:
+        self._core = core
+        self._runner = runner
+        self._attachments = attachments
+        self._loaded: Keeper | None = None
+        self._failures: dict[str, str] = {}  # the last one of the regular look, by replica
+        server.register(KEEP_FILES, self._serve)
+
+    @property
+    def _keeper(self) -> Keeper:
+        if self._loaded is None:
+            from daemon.apps.volumes.keeper import Keeper
+
+            self._loaded = Keeper(self._core, self._runner, self._attachments)
+        return self._loaded
+
+    def replicas_of(self, app: str) -> list[Assignment]:
+        """Return an app's process replicas on the trusted nodes that are up, the oldest first."""
+        state, found = self._core.ledger.state, []
+        for assignment in state.assignments.values():
+            release = state.releases.get((app, assignment.release))
+            if assignment.app != app or release is None or not _is_process(decode_manifest(release.manifest)):
+                continue
+            if state.members[assignment.node].trusted and observed(self._core, assignment.node).state == "alive":
+                found.append(assignment)
+        return sorted(found, key=lambda each: each.index)
+
+    async def ask(self, replica: Assignment, *, may_keep: bool, wanted: Sequence[VolumeSpec] = ()) -> KeptFiles:
+        """Have a replica's node look at its folder, and give its data a volume if it may.
+
+        Raises:
+            UnavailableError: The node does not answer.
+            UpgradeNeeded: The mesh still has a node of the previous release.
+            FailedError: The data cannot be kept.
+        """
+        request, result = KeepFiles(replica.replica_id, may_keep, tuple(wanted)), KeptFiles()
+        with trio.move_on_after(ANSWER_S) as silence:
+            async with self._core.peers.stream(
+                replica.node, KEEP_FILES, request, deadline=deadline_in(KEEP_S)
+            ) as lines:
+                async for result in lines:  # noqa: B007 - the last one counts
+                    silence.deadline = deadline_in(KEEP_S)
+        if silence.cancelled_caught:
+            raise UnavailableError(f"the node of replica {replica.replica_id} does not answer")
+        if result.added:
+            await self._core.ledger.read_barrier(deadline=deadline_in(ANSWER_S))
+        return result
+
+    async def keep_if_possible(self, app: str) -> None:
+        """Give the data of an app with one replica a volume. If that fails, the replica's end tries again."""
+        if self._may_keep(app) and (replicas := self.replicas_of(app)):
+            try:
+                await self.ask(replicas[0], may_keep=True)
+            except UpgradeNeeded:
+                return
+            except FreecloudError as error:
+                self._core.events.add("volume.failed", f"cannot keep the files that {app} has written: {error}")
+
+    async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder) -> tuple[VolumeSpec, ...]:
+        """See `scheduler.agent.context.Volumes`."""
+        from scheduler.agent.written_files import written_files
+
+        if any(each.is_merged or each.is_file or each.is_found for each in plan.volumes):
+            await self._attachments().collect(plan.app)  # unlike `release`, it fails if a file has not been collected
+        assignment = self._core.ledger.state.assignments.get(plan.replica_id)
+        is_assigned = assignment is not None and assignment.index == plan.assignment_index
+        if is_assigned or not self._may_keep(plan.app):
+            return plan.volumes
+        try:
+            if data := (await written_files(plan, self._runner.context, folder)).data:
+                return await self._keeper.keep_ended(plan, folder, data)
+        except FreecloudError as error:
+            self._core.events.add("volume.failed", f"cannot keep the files of {plan.replica_id} in a volume: {error}")
+        return plan.volumes
+
+    async def before_one_off(self, app: str) -> None:
+        """Make the SQLite databases of an app's replica safe to open from another folder."""
+        for replica in self._runner.replicas():
+            if replica.plan.app == app and not replica.retiring:
+                await self._keeper.link_databases(replica)
+
+    async def run(self) -> None:
+        """Look at each lone replica regularly, so that its data gets snapshots and keeps the app on this node."""
+        pause_s = LOOK_EVERY_S
+        while True:
+            await trio.sleep(pause_s)
+            began = trio.current_time()
+            replicas = [each for each in self._runner.replicas() if self._is_settled(each)]
+            self._failures = {each.plan.replica_id: self._failures.get(each.plan.replica_id, "") for each in replicas}
+            has_restarted = False
+            for replica in replicas:
+                with Isolation(f"looking at the folder of {replica.plan.replica_id}"), suppress(UpgradeNeeded):
+                    has_restarted |= await self._look_at(replica)
+            if not has_restarted:
+                pause_s = min(max(LOOK_EVERY_S, (trio.current_time() - began) / LOOK_SHARE_MAX), 15 * LOOK_EVERY_S)
+
+    async def _look_at(self, replica: Replica) -> bool:
+        try:
+            return bool(await self._keeper.keep(replica, ()))
+        except (FailedError, UnavailableError, OSError) as error:
+            if self._failures.get(replica.plan.replica_id) != str(error):
+                self._failures[replica.plan.replica_id] = str(error)
+                self._core.events.add("volume.failed", f"cannot keep the files of {replica.plan.app}: {error}")
+            return False
+
+    def _is_settled(self, replica: Replica) -> bool:
+        app, state = replica.plan.app, self._core.ledger.state
+        if replica.report.health is not ReplicaHealth.HEALTHY or not self._may_keep(app):
+            return False
+        count = sum(each.app == app for each in state.assignments.values())
+        return count == 1 and state.apps[app].state is not ReleaseState.ROLLING
+
+    def _may_keep(self, app: str) -> bool:
+        from scheduler.manifest.found_volumes import volume_obstacle
+
+        state = self._core.ledger.state
+        if (known := state.apps.get(app)) is None:
+            return False
+        manifest = decode_manifest(state.releases[app, known.current].manifest)
+        return _is_process(manifest) and not manifest.discards_files and not volume_obstacle(manifest, known.replicas)
+
+    async def _serve(self, caller: Caller, request: KeepFiles) -> AsyncIterator[KeptFiles]:
+        from daemon.apps.volumes.keeper import describe
+        from scheduler.agent.written_files import written_files
+
+        yield KeptFiles()
+        replica = self._runner.replica(request.replica_id)
+        if replica is None or replica.retiring:
+            return
+        try:
+            if request.may_keep:
+                added = await self._keeper.keep(replica, request.wanted)
+                yield KeptFiles(added=tuple(describe(replica.plan.app, each) for each in added))
+            else:
+                data = (await written_files(replica.plan, self._runner.context, replica.folder)).data
+                yield KeptFiles(names=tuple(map(_printable, data[:NAMES_MAX])), count=len(data))
+        except OSError as error:
+            raise FailedError(f"cannot read the folder of replica {request.replica_id}", why=str(error)) from error
+
+
+def _is_process(manifest: Manifest) -> bool:
+    return manifest.container is None and manifest.runtime != STATIC
+
+
+def _printable(path: str) -> str:
+    return "".join(char if char.isprintable() else "?" for char in path[:NAME_CHARACTERS_MAX])

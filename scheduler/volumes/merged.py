@@ -1,0 +1,237 @@
+"""Keeps a `writes` volume equal to the files that an app has written in its folder. It blocks.
+
+Each file is a hard link in both places, so a change of its content reaches the volume at once. New, renamed and
+deleted files reach it with `collect`. A SQLite database is a symbolic link instead, so that all of the app's runs use
+one journal. A record beside the app's folder has both names' state after the last exchange, which tells a deleted
+file from one that the folder never had.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import stat
+from collections.abc import Collection
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+from mesh.loop.linux_calls import sync_file_system
+from scheduler.agent import app_tree, file_kinds
+from scheduler.agent.app_tree import UnlessGone, join, relative
+from scheduler.agent.written_files import INVENTORY, Files, is_sqlite, read_inventory, written_below
+from scheduler.manifest.folder_spec import is_within
+from scheduler.volumes.file_copies import remove, replacing, share
+
+
+class Stamp(NamedTuple):
+    inode: int
+    size: int
+    mtime_ns: int
+
+
+def _stamp(status: os.stat_result) -> Stamp:
+    return Stamp(status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+class MergedVolume:
+    """One exchange between a run's folder and a volume. Paths are relative to the app's folder.
+
+    Args:
+        top: The volume's path.
+        others: The paths of the app's other volumes and shared folders.
+    """
+
+    def __init__(self, work: Path, top: str, content: Path, others: Collection[str]) -> None:
+        self._work, self._top, self._content = work, top, content
+        self._excluded = {path for path in others if path != top and is_within(path, top)}
+        self._inventory = read_inventory(work.parent)
+        self._record_path = work.with_name(f"merged-{content.name.partition('.')[0]}.json")
+        self._record = self._read_record()
+        self._written = written_below(work, self._inventory, top, self._excluded)
+        self._stored = self._list_volume()
+
+    def collect(self, *, with_deletions: bool) -> bool:
+        """Put the app's changes into the volume. Return whether there were any.
+
+        Args:
+            with_deletions: False if something other than the app may have removed files from its folder.
+        """
+        self._follow_renamed_databases()
+        deleted = [path for path in self._record if path not in self._written] if with_deletions else []
+        for path in deleted:
+            self._delete(path)
+        changed = [path for path, status in self._written.items() if self._is_changed(path, status)]
+        for path in changed:
+            with UnlessGone():
+                self._store(path)
+        self._write_record()
+        return bool(deleted or changed)
+
+    def provide(self, *, is_running: bool) -> None:
+        """Put the volume's files into the app's folder, after `collect`."""
+        databases = {path for path, status in self._stored.items() if self._is_database(path, status)}
+        if is_running:  # the app may have its own copy open, with a journal beside it
+            databases -= {path for path, status in self._written.items() if stat.S_ISREG(status.st_mode)}
+        for path in self._record.keys() - self._stored.keys():
+            self._withdraw(path)
+        for path in self._stored:
+            with UnlessGone():
+                if path in databases:
+                    self._link_database(path)
+                elif file_kinds.database_of(path) not in databases:
+                    self._link_file(path)
+        self._write_record()
+
+    def flush(self) -> None:
+        sync_file_system(self._content)
+
+    def unlinked_databases(self) -> list[str]:
+        """Return the SQLite databases that the app has created in its folder since it started."""
+        own = (path for path in self._written if self._is_kept(path))
+        return [path for path in own if is_sqlite(self._work, path, self._written[path])]
+
+    def _is_kept(self, path: str) -> bool:
+        """Leave out rewritten code, and the logs and temporary files in the app's own folder."""
+        if path in self._inventory and file_kinds.is_compiled(path):
+            return False
+        return self._top != "." or path in self._record or not file_kinds.is_disposable(path)
+
+    def _is_changed(self, path: str, status: os.stat_result) -> bool:
+        if not self._is_kept(path) or self._link_target(path):
+            return False
+        if path not in self._record:
+            return True
+        before, stored = self._record[path][0], self._stored.get(path)
+        is_shared = stored is not None and os.path.samestat(status, stored)
+        if is_shared:
+            self._record[path] = _stamp(status), _stamp(status)
+        return not is_shared and _stamp(status) != before
+
+    def _link_target(self, path: str) -> str:
+        """Return the path that a link into the volume stands for, or "" for any other file."""
+        if path not in self._written or not stat.S_ISLNK(self._written[path].st_mode):
+            return ""
+        with UnlessGone(), app_tree.entry(self._work, path) as place:
+            if (target := place.readlink()).is_relative_to(self._content.parent):
+                return join(self._top, "/".join(target.relative_to(self._content.parent).parts[1:]))
+        return ""
+
+    def _follow_renamed_databases(self) -> None:
+        """Give a database the name to which the app has renamed its link, before its old name counts as deleted."""
+        for path in list(self._written):
+            old = self._link_target(path)
+            if old in self._stored and self._link_target(old) != old:
+                for suffix in ("", *file_kinds.JOURNALS):
+                    if old + suffix in self._stored:
+                        new = relative(path + suffix, self._top)
+                        share(self._content, relative(old + suffix, self._top), self._content, new)
+                self._link_database(path)
+
+    def _store(self, path: str) -> None:
+        inside, stored, known = relative(path, self._top), self._stored.get(path), self._record.get(path)
+        if stored is not None and not os.path.samestat(stored, self._written[path]):
+            is_unseen = known is None or known[1].inode != stored.st_ino
+            if is_unseen and self._is_provided(path):  # another run wrote it at the same time
+                self._rename_conflict(path)
+            self._remove_journals(path)
+        for parent in map(str, PurePosixPath(path).parents):
+            if parent in self._stored:
+                self._rename_conflict(parent)
+        if app_tree.is_directory(self._content, inside):
+            self._rename_conflict(path)
+        share(self._work, path, self._content, inside)
+        self._note(path)
+
+    def _rename_conflict(self, path: str) -> None:
+        """Give another name to the volume's file or folder at a path where the app has written something else."""
+        mark = f".conflict-{secrets.token_hex(3)}"
+        with app_tree.entry(self._content, relative(path, self._top)) as place:
+            for suffix in ("", *file_kinds.JOURNALS):
+                if os.path.lexists(f"{place}{suffix}") and not (suffix and path + suffix in self._record):
+                    Path(f"{place}{suffix}").rename(f"{place}{mark}{suffix}")
+                    self._stored.pop(path + suffix, None)
+
+    def _delete(self, path: str) -> None:
+        known, stored = self._record.pop(path), self._stored.get(path)
+        if stored is None or stored.st_ino != known[1].inode or self._is_excluded(path):
+            return
+        inside = relative(path, self._top)
+        remove(self._content, inside)
+        del self._stored[path]
+        self._remove_journals(path)
+        app_tree.remove_empty_parents(self._content, inside)
+
+    def _remove_journals(self, path: str) -> None:
+        """Remove the journals of a database that is gone. SQLite would apply them to its successor."""
+        for journal in (path + suffix for suffix in file_kinds.JOURNALS):
+            if journal in self._stored and journal not in self._written:
+                remove(self._content, relative(journal, self._top))
+                del self._stored[journal]
+
+    def _withdraw(self, path: str) -> None:
+        """Remove a file that the volume no longer has, as after a restore."""
+        known, status = self._record.pop(path), self._written.get(path)
+        if status is not None and _stamp(status) == known[0]:
+            with UnlessGone():
+                remove(self._work, path)
+
+    def _is_provided(self, path: str) -> bool:
+        """Return whether the app sees the volume's file, and not one that its release has at that path."""
+        return path not in self._inventory or file_kinds.holds_records(path)
+
+    def _link_file(self, path: str) -> None:
+        status, known, stored = self._written.get(path), self._record.get(path), self._stored[path]
+        if status is not None and known == (_stamp(status), _stamp(stored)):
+            return
+        if self._is_provided(path) and not app_tree.is_directory(self._work, path):
+            share(self._content, relative(path, self._top), self._work, path)
+            self._note(path)
+
+    def _link_database(self, path: str) -> None:
+        with replacing(self._work, path) as fresh:
+            fresh.symlink_to(self._content / relative(path, self._top))
+        self._note(path)
+        for journal in (path + suffix for suffix in file_kinds.JOURNALS):
+            if self._record.pop(journal, None):
+                remove(self._work, journal)
+
+    def _is_database(self, path: str, status: os.stat_result) -> bool:
+        return is_sqlite(self._content, relative(path, self._top), status)
+
+    def _is_excluded(self, path: str) -> bool:
+        return any(is_within(path, other) for other in self._excluded)
+
+    def _note(self, path: str) -> None:
+        with app_tree.entry(self._work, path) as own, app_tree.entry(self._content, relative(path, self._top)) as kept:
+            self._written[path], self._stored[path] = own.lstat(), kept.lstat()
+        self._record[path] = _stamp(self._written[path]), _stamp(self._stored[path])
+
+    def _list_volume(self) -> Files:
+        entries = app_tree.walk(self._content, ".").items()
+        files = {join(self._top, path): status for path, status in entries if not stat.S_ISDIR(status.st_mode)}
+        return {path: status for path, status in files.items() if not self._is_excluded(path) and not _is_cached(path)}
+
+    def _read_record(self) -> dict[str, tuple[Stamp, Stamp]]:
+        try:
+            folder_id, files = json.loads(self._record_path.read_bytes())
+        except (FileNotFoundError, ValueError):  # a power cut may truncate it; then no file counts as deleted
+            return {}
+        if folder_id != self._folder_id():
+            return {}
+        return {path: (Stamp(*own), Stamp(*kept)) for path, (own, kept) in files.items()}
+
+    def _write_record(self) -> None:
+        fresh = self._record_path.with_suffix(".new")
+        fresh.write_text(json.dumps([self._folder_id(), self._record]))
+        fresh.rename(self._record_path)
+
+    def _folder_id(self) -> int:
+        """Identify this copy of the release. The record of an earlier copy would make every file look deleted."""
+        return self._work.with_name(INVENTORY).stat().st_mtime_ns
+
+
+def _is_cached(path: str) -> bool:
+    """Return whether a file lies in a folder that `written_below` does not enter."""
+    folder = path.rpartition("/")[0]
+    return bool(folder) and (file_kinds.is_cache_folder(folder) or _is_cached(folder))

@@ -1,0 +1,96 @@
+"""Exchanges files between the folder of a process app's run and its volumes. It blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, field, replace
+from pathlib import Path
+
+from mesh.dataclass import dataclass
+from scheduler.agent.written_files import INVENTORY, kept_paths, read_inventory, shipped_folders
+from scheduler.manifest.manifest import VolumeSpec
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.volumes import first_files, links
+from scheduler.volumes.merged import MergedVolume
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRun:
+    """The record of a replica's process, a one-off command or an `apps exec` command that uses volumes."""
+
+    run_id: str
+    run_folder: str
+    role: str
+    index: int  # of the cluster state that allowed it
+    folders: list[str]  # by their names on disk
+    work: str  # the folder that holds its links; "" if they are another run's
+    paths: list[str]  # of those links, in the order of `folders`
+    files: list[str]  # those of the paths that stand for one file
+    app: str = ""  # its own app, if that only mounts the volumes
+    merged: list[str] = field(default_factory=list)  # those of the paths that have a `writes` volume
+    excluded: list[str] = field(default_factory=list)  # the paths that such a volume leaves out
+
+    def stored(self) -> dict[str, object]:
+        """Return the fields for its file. The previous release can read those of a run without a `writes` volume."""
+        return {name: value for name, value in asdict(self).items() if value or name not in ("merged", "excluded")}
+
+
+def with_mixed_folders(plan: ReplicaPlan, replica: Path) -> ReplicaPlan:
+    """Treat a found folder as a `writes` volume if this release has files in it, which a mount would hide."""
+    if not any(spec.is_found and spec.kind == "path" for spec in plan.volumes):
+        return plan
+    shipped = shipped_folders(read_inventory(replica))
+    mixed = [spec for spec in plan.volumes if spec.is_found and spec.path in shipped]
+    return replace(
+        plan, volumes=tuple(replace(each, is_merged=True) if each in mixed else each for each in plan.volumes)
+    )
+
+
+def take_files(work: Path, plan: ReplicaPlan, contents: Mapping[str, Path]) -> None:
+    """Put what the app has written in a folder in which nothing runs into its volumes, and give it theirs."""
+    for spec in plan.volumes:
+        content = contents[spec.name]
+        if spec.is_file:
+            first_files.follow_file_name(spec, content)
+        if spec.is_merged:
+            links.remove_link(work, spec.path, content.parent)
+            volume = MergedVolume(work, spec.path, content, kept_paths(plan))
+            if volume.collect(with_deletions=False):
+                volume.flush()
+            volume.provide(is_running=False)
+        else:
+            first_files.move_in(work, spec, content)
+
+
+def collect(run: VolumeRun, volumes: Path, path: str, *, has_ended: bool) -> None:
+    """Put the changes at one of a run's paths that its volume has not seen into that volume."""
+    folder, work = run.folders[run.paths.index(path)], Path(run.work)
+    if path not in run.merged:
+        spec = VolumeSpec(folder.partition(".")[0], path, is_file=path in run.files)
+        links.collect(work, spec, volumes / folder, has_ended=has_ended)
+        return
+    volume = _merged(run, volumes, path)
+    # The folder of an `apps exec` command is a replica's, and may be deleted while the command runs.
+    if volume is not None and volume.collect(with_deletions=run.role != "exec") and has_ended:
+        volume.flush()
+
+
+def refresh(run: VolumeRun, volumes: Path) -> None:
+    """Give a running replica the files that another run has put into its `writes` volumes."""
+    for path in run.merged:
+        if (volume := _merged(run, volumes, path)) is not None:
+            volume.collect(with_deletions=True)
+            volume.provide(is_running=True)
+
+
+def has_unlinked_database(run: VolumeRun, volumes: Path) -> bool:
+    """Return whether a run has created a SQLite database in a `writes` volume, which no other run can open safely."""
+    merged = (_merged(run, volumes, path) for path in run.merged)
+    return any(volume is not None and volume.unlinked_databases() for volume in merged)
+
+
+def _merged(run: VolumeRun, volumes: Path, path: str) -> MergedVolume | None:
+    work, content = Path(run.work), volumes / run.folders[run.paths.index(path)]
+    if not (run.work and work.is_dir() and work.with_name(INVENTORY).exists() and content.is_dir()):
+        return None  # the run's folder or the volume has been removed
+    return MergedVolume(work, path, content, run.excluded)

@@ -1,0 +1,143 @@
+"""The data that an app writes is kept although neither its source nor its manifest shows it."""
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from bench.meshes import scratch
+from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.scribe_app import Scribe
+from tests.tools.restic import require_restic
+
+pytestmark = pytest.mark.deadline(600)
+
+
+@pytest.fixture(scope="module")
+def node():
+    require_restic()
+    with scratch() as folder, cluster(folder) as made:
+        yield made.start(1)[0]
+
+
+def exported(app: Scribe, volume: str) -> dict[str, bytes]:
+    app.must("volumes", "export", f"{app.name}/{volume}", "-o", archive := app.folder.with_suffix(".tar"))
+    with tarfile.open(archive) as opened:
+        files = {each.name.removeprefix("./"): opened.extractfile(each).read() for each in opened if each.isfile()}
+    archive.unlink()
+    return files
+
+
+def test_a_deploy_keeps_uploads_and_databases_and_hides_nothing_of_the_release(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "blog")
+    app.deploy(files={"static/about.txt": "one", "static/old.txt": "one"})
+    app.ask("put", "pictures/cat.png", "cat")
+    app.ask("put", "static/dog.png", "dog")
+    app.ask("insert", "blog.db", "first")
+    (app.folder / "static/old.txt").unlink()
+    assert "blog has written data in" in app.deploy(files={"static/about.txt": "two"})
+    texts = [
+        app.ask("get", path) for path in ("pictures/cat.png", "static/dog.png", "static/about.txt", "static/old.txt")
+    ]
+    assert (texts, app.ask("rows", "blog.db")) == (["cat", "dog", "two", None], ["first"])
+
+    app.ask("delete", "static/dog.png")
+    app.must("apps", "set", "blog", "release_command=python scribe.py insert blog.db second")
+    assert app.ask("rows", "blog.db") == ["first", "second"]
+    app.must("apps", "rollback", "blog", "--to", 1)
+    wait_until("release 1 serves", lambda: app.ask("get", "static/about.txt") == "one")
+    assert (app.ask("get", "static/dog.png"), app.ask("rows", "blog.db")) == (None, ["first", "second"])
+
+
+def test_a_new_volume_starts_with_the_replicas_files_and_follows_its_name_and_path(
+    node: Daemon, tmp_path: Path
+) -> None:
+    app = Scribe(node, tmp_path, "notes")
+    app.deploy()
+    app.ask("insert", "data/notes.db", "in the folder")
+    app.ask("insert", "side.db", "beside the code")
+    app.deploy(
+        "volumes: {data: data, side: {file: side.db}}\nrelease_command: python scribe.py insert data/notes.db release"
+    )
+    assert app.volumes() == {"data": "data", "side": "side.db"}
+    app.deploy("volumes: {store: data, side: {file: other.db}}")
+    assert app.ask("rows", "data/notes.db") == ["in the folder", "release"]
+    assert app.ask("rows", "other.db") == ["beside the code"]
+
+
+def test_a_snapshot_has_the_files_that_the_running_app_has_replaced(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "saver")
+    app.deploy("volumes: {state: {file: state.json}, pages: {writes: pages}}", {"pages/index.md": "shipped"})
+    for text in ("first", "second"):
+        app.ask("put", "state.json", text)
+        app.ask("put", f"pages/{text}.md", text)
+    app.ask("delete", "pages/first.md")
+    assert (exported(app, "state"), exported(app, "pages")) == ({"state.json": b"second"}, {"second.md": b"second"})
+
+
+def test_several_replicas_with_data_stop_a_deploy_and_caches_do_not(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "pair")
+    app.deploy("replicas: 2")
+    app.ask("put", "logs/app.log", "a line")
+    app.ask("put", ".cache/page", "a page")
+    app.deploy("replicas: 2")
+    app.ask("put", "pictures/cat.png", "cat")
+    refused = app.command("deploy", app.folder)
+    assert refused.status and "no volume keeps: pictures/cat.png" in refused.err
+    app.deploy("replicas: 2\nvolumes: {}")
+    assert app.volumes() == {}
+
+
+@pytest.mark.nightly
+def test_a_stop_keeps_the_data_for_the_next_release(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "stopped")
+    app.deploy()
+    app.ask("insert", "var/app.db", "row")
+    app.ask("put", "note.txt", "note")
+    app.must("apps", "stop", "stopped")
+    app.must("apps", "set", "stopped", "env.MODE=live")
+    app.must("apps", "start", "stopped")
+    assert (app.ask("rows", "var/app.db"), app.ask("get", "note.txt")) == (["row"], "note")
+
+
+@pytest.mark.nightly
+def test_a_later_release_can_ship_files_in_a_found_folder(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "atlas")
+    app.deploy()
+    app.ask("insert", "var/app.db", "row")
+    app.must("apps", "restart", "atlas")
+    for text in ("one", "two"):
+        app.deploy(f"release_command: python scribe.py insert var/app.db {text}", {"var/countries.csv": text})
+        assert app.ask("get", "var/countries.csv") == text
+    assert app.ask("rows", "var/app.db") == ["one", "row", "two"]
+
+
+@pytest.mark.nightly
+def test_the_node_finds_data_by_itself_and_a_restore_brings_it_back(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "quiet")
+    app.deploy()
+    app.ask("put", "kept.txt", "kept")
+    (volume,) = wait_until("the app has a volume", app.volumes, limit_s=180)
+    assert app.ask("get", "kept.txt") == "kept"
+    app.must("volumes", "snapshot", "quiet")
+    number = node.client.get("/v1/volumes/quiet/snapshots")["snapshots"][0]["number"]
+    app.ask("delete", "kept.txt")
+    app.ask("put", "later.txt", "later")
+    app.must("volumes", "restore", f"quiet/{volume}", number, "--yes")
+    assert (app.ask("get", "kept.txt"), app.ask("get", "later.txt")) == ("kept", None)
+
+
+@pytest.mark.nightly
+def test_a_drain_takes_the_data_along(tmp_path: Path) -> None:
+    require_restic()
+    with scratch() as folder, cluster(folder) as mesh:
+        app = Scribe(mesh.start(3)[0], tmp_path, "mover")
+        app.deploy()
+        app.ask("insert", "app.db", "row")
+        app.ask("put", "pictures/cat.png", "cat")
+        (before,) = app.node.client.get("/v1/apps/mover")["placed"]
+        app.must("nodes", "drain", before["node"], "--wait")
+        assert {each["node"] for each in app.node.client.get("/v1/volumes")["volumes"]}.isdisjoint([before["node"]])
+        assert (app.ask("rows", "app.db"), app.ask("get", "pictures/cat.png")) == (["row"], "cat")

@@ -54,12 +54,12 @@ def inherit_volumes(manifest: Manifest, before: Manifest) -> Manifest:
 
 
 def with_added(manifest: Manifest, added: Iterable[VolumeSpec]) -> Manifest:
-    """Add volumes to a stored release. Each takes the place of those whose files it takes."""
+    """Add volumes to a stored release, for later ones to inherit. Each replaces those whose files it takes."""
     volumes = list(manifest.volumes)
     for spec in added:
         absorbed = {each.name for each in spec.sources if is_within(each.path, spec.path)}
         kept = [each for each in volumes if each.name not in absorbed and not _is_replaced(each, [spec])]
-        new = replace(spec, failover_s=manifest.failover_s)
+        new = replace(spec, is_found=True, failover_s=manifest.failover_s)
         volumes = [*(_with_room_for(each, spec) for each in kept), new]
     if (autoscale := manifest.autoscale) is not None:
         autoscale = replace(autoscale, min=min(autoscale.min, 1), max=1)

@@ -109,8 +109,7 @@ class Attachments:
             UnavailableError: The app is blocked, a quorum is needed, or an `apps exec` command would have to wait.
         """
         app, wait = request.plan.volume_app, self._waiter()
-        plan = await trio.to_thread.run_sync(run_files.with_mixed_folders, request.plan, request.run_folder.parent)
-        request = replace(request, plan=plan)
+        request = replace(request, plan=await self._with_mixed_folders(request.plan, request.run_folder.parent))
         while True:
             async with self.locks[app]:
                 if (record := await self._admit(request)) is not None:
@@ -120,6 +119,9 @@ class Attachments:
                 raise UnavailableError(f"the volumes of {app} are being moved or replaced", hint="try again")
             request.on_wait()
             await wait(trio.current_time() + CHECK_EVERY_S)
+
+    async def _with_mixed_folders(self, plan: ReplicaPlan, replica: Path) -> ReplicaPlan:
+        return await trio.to_thread.run_sync(run_files.with_mixed_folders, plan, replica, self._new(plan))
 
     async def _admit(self, request: AttachRequest) -> AppVolumes | None:
         """Return the app's volumes if the run may start now, after creating those that are new."""
@@ -369,7 +371,7 @@ class Attachments:
         app = plan.app
         async with self.locks[app]:
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
-            plan = await trio.to_thread.run_sync(run_files.with_mixed_folders, plan, work.parent)
+            plan = await self._with_mixed_folders(plan, work.parent)
             for name in self._new(plan):
                 await self._create(AttachRequest(plan, "replica", work, work, "", lambda: None), name)
             record = self._record(app)

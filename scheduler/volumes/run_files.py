@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import asdict, field, replace
 from pathlib import Path
 
@@ -35,12 +35,17 @@ class VolumeRun:
         return {name: value for name, value in asdict(self).items() if value or name not in ("merged", "excluded")}
 
 
-def with_mixed_folders(plan: ReplicaPlan, replica: Path) -> ReplicaPlan:
-    """Treat a found folder as a `writes` volume if this release has files in it, which a mount would hide."""
-    if not any(spec.is_found and spec.kind == "path" for spec in plan.volumes):
+def with_mixed_folders(plan: ReplicaPlan, replica: Path, new: Container[str]) -> ReplicaPlan:
+    """Treat a found folder as a `writes` volume if this release has files in it, which a mount would hide.
+
+    Args:
+        new: The volumes that do not exist yet, and will start with those files.
+    """
+    found = [spec for spec in plan.volumes if spec.is_found and spec.kind == "path" and spec.name not in new]
+    if not found:
         return plan
     shipped = shipped_folders(read_inventory(replica))
-    mixed = [spec for spec in plan.volumes if spec.is_found and spec.path in shipped]
+    mixed = [spec for spec in found if spec.path in shipped]
     return replace(
         plan, volumes=tuple(replace(each, is_merged=True) if each in mixed else each for each in plan.volumes)
     )

@@ -25,6 +25,7 @@ VOLUMES = (
     "volumes: {data: data, db: {file: app.db}}",
     "volumes: {pictures: pictures, site: {writes: static}}",
     "volumes: {all: {writes: .}}",
+    "volumes: {all: {writes: .}, db: {file: app.db}, site: {writes: static}, photos: static/photos, var: data}",
 )
 
 
@@ -88,7 +89,7 @@ class Owner:
 
     def add_replica(self) -> None:
         assert not self.attempt(
-            *self.rng.choice([("apps", "scale", "scribe", 2), ("apps", "set", "scribe", "replicas=2")])
+            *self.rng.choice([("apps", "scale", "scribe", "--replicas", 2), ("apps", "set", "scribe", "replicas=2")])
         )
 
     def roll_back(self) -> None:

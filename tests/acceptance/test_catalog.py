@@ -199,7 +199,8 @@ def test_a_rollback_leaves_the_data_of_an_app_that_a_deploy_has_taken_over(node,
     folder = write_entry(tmp_path / "entry")
     succeed(node, "catalog", "install", "--from", folder)
     succeed(node, "catalog", "update", "jotter", "--from", write_entry(tmp_path / "entry", "1.1"))
-    succeed(node, "deploy", folder)
+    assert "deployed from the catalog" in node.run("deploy", str(folder)).err
+    succeed(node, "deploy", folder, "--name", "jotter")
     answer(node, "jotter", "/add/mine")
     assert "no longer belongs to the project" in succeed(node, "projects", "rollback", "jotter", "--yes").err
     assert answer(node, "jotter")["notes"] == ["mine"]

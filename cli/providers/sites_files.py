@@ -24,13 +24,14 @@ def source_files(source: Path, project: Path, without: Sequence[Path]) -> Files:
     """List the files that a deploy to the mesh would upload, apart from those in `without`."""
     if not source.is_dir():
         raise UsageError(f"source folder {source} does not exist", hint="`source:` is relative to the manifest")
-    files, warnings = select(source, project)
-    for warning in warnings:
+    selection = select(source, project)
+    selection.check_content()
+    for warning in selection.warnings:
         output.warn(warning)
     excluded = {path.resolve() for path in without}
     return {
         file.path.relative_to(source).as_posix(): file.real
-        for file in files
+        for file in selection.files
         if file.real not in excluded and not _exposes_private_file(file, source)
     }
 

@@ -23,6 +23,7 @@ from tests.e2e.git_server import AUTHOR, TOKEN, git_server
 from tests.tools.schema_check import misfits_printed
 
 SUBJECT = "Say <b>one</b> \x1b[31m; $(true)"
+POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 12345\n"
 SSHD = Path("/usr/sbin/sshd")
 
 
@@ -399,6 +400,34 @@ def test_a_deploy_key_opens_its_repository_and_the_host_key_is_pinned(node, serv
             sshd.send_signal(signal.SIGTERM)
     assert ok(node, "git", "key", url).strip() == key
     ok(node, "git", "logout", printed(node, "git list")["credentials"][0]["url"])
+
+
+def add_submodule(repository, path, url, commit):
+    (repository.folder / path).mkdir(exist_ok=True)
+    repository.git("update-index", "--add", "--cacheinfo", f"160000,{commit},{path}")
+    return repository.commit({".gitmodules": f'[submodule "it"]\npath = {path}\nurl = {url}\n'})
+
+
+def test_only_public_submodules_of_the_same_server_are_fetched(node, server, other_server):
+    icons, theme = server.repository("icons"), server.repository("theme")
+    pinned = add_submodule(theme, "icons", icons.url, icons.commit({"a.txt": "pinned"}))
+    icons.commit({"a.txt": "newer"})
+    repository = server.repository("private/themed")
+    repository.commit(site("themed"))
+    add_submodule(repository, "theme", "../../theme", pinned)
+    ok(node, "git", "login", server.url, stdin=TOKEN + "\n")
+    ok(node, "deploy", repository.url)
+    assert node.get("themed", "/theme/icons/a.txt")[2] == b"pinned"
+
+    for other, cause in ((server, "it is private"), (other_server, "it is on another server")):
+        library = other.repository("private/library")
+        add_submodule(repository, "theme", library.url, library.commit({"a.txt": "secret"}))
+        assert f"the submodule theme is not fetched: {cause}" in refused(node, "deploy", repository.url)
+    repository.commit({".freecloudignore": "theme", "film.mp4": POINTER})
+    assert "film.mp4: it is a pointer of Git LFS" in refused(node, "deploy", repository.url)
+    repository.commit({".freecloudignore": "theme\n*.mp4"})
+    ok(node, "deploy", repository.url)
+    ok(node, "git", "logout", server.url)
 
 
 def test_a_token_for_one_app_deploys_it_and_nothing_more(node, server, tmp_path):

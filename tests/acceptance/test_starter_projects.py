@@ -69,6 +69,9 @@ def test_a_schema_creates_tables_only_in_an_empty_database(node: Daemon, tmp_pat
         output = first.communicate(timeout=600)[1]
     assert first.returncode == 0, output
     assert node.get("notes", "/add")[2] == b"milk"
+    write(folder, {"schema.ts": f"// The notes.\n{SCHEMA}"})
+    assert node.run("deploy", str(folder)).status == 0
     write(folder, {"schema.ts": SCHEMA.replace("body", "title")})
-    assert "later changes of the schema are not applied" in node.run("deploy", str(folder)).err
+    refused = node.run("deploy", str(folder))
+    assert refused.status != 0 and "the schema in schema.ts has changed" in refused.err
     assert node.get("notes", "/")[2] == b"milk"

@@ -1,6 +1,7 @@
 """Chooses the command that creates the tables of a project that has a schema, and no migrations.
 
-The node runs it only while the app's database has no tables, so there is no data that it could change.
+The node runs it while the app's database has no tables. After a change of the schema, it runs Prisma's again, which
+fails rather than drop data, and refuses the deploy in every other case.
 """
 
 from __future__ import annotations
@@ -15,12 +16,19 @@ from daemon.apps.detection.project import Project
 
 FIRST_TABLES = "# release_command runs only while the database has no tables"
 
+PRISMA_PUSH = "npx prisma db push"
+
 _MIGRATION_FILE = re.compile(r"(^|/)(meta/_journal\.json|migration\.sql|migrations?/[^/]+\.(sql|[cm]?[jt]s))$")
 _COMMANDS = {
     # `drizzle-kit push` may wait for an answer, and exits with 0 after an error.
     "drizzle-kit": "npx drizzle-kit generate && npx drizzle-kit migrate",
-    "prisma": "npx prisma db push",
+    "prisma": PRISMA_PUSH,
 }
+
+
+def creates_file_tables(command: str) -> bool:
+    """Check whether a start command creates a SQLite file's tables from a schema, and only while the file is empty."""
+    return "test -s " in command and any(f"|| {{ {each}; }}" in command for each in _COMMANDS.values())
 
 
 def schema_commands(project: Project, folders: list[str]) -> Iterator[Migration]:

@@ -96,7 +96,7 @@ def connect_database(
         other = place_of_other_database(project, folders, code) if found else ""
         _choose(draft, service, found, server, code, other)
         if schemas and "release_command" in draft.choices:
-            why = f"{schemas[0].reason}; it runs only while the database has no tables"
+            why = f"{schemas[0].reason}; it creates the tables in an empty database"
             draft.choose("release_command", draft.text("release_command"), why)
             draft.comments.append(FIRST_TABLES)
         if not found and draft.language == "nodejs":

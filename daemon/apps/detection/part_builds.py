@@ -109,11 +109,19 @@ def _prebuilt(project: Project, draft: Draft, needed: Sequence[Part], top: Part 
     for part in needed:
         is_own = part.language and not part.workspace and not part.is_named_in(built)
         if is_own and part.site and f"{part.site.root}/index.html" in project.all_paths:
+            if _is_ignored(project, part.folder, part.site.root):
+                continue
             found.append(part)
             draft.warnings.append(
                 f"{part.site.root} is in the source, and is used as it is; to have it built, add it to .gitignore"
             )
     return found
+
+
+def _is_ignored(project: Project, folder: str, output: str) -> bool:
+    """Check whether a .gitignore names a part's output. Git may still track an old copy, which a build replaces."""
+    line = re.compile(rf"(?m)^([\w.*/-]*/)?{re.escape(posixpath.basename(output))}(/\**)? *$")
+    return any(line.search(project.text(posixpath.normpath(f"{place}/.gitignore"))) for place in (folder, "."))
 
 
 def _warn_of_unused(draft: Draft, parts: Sequence[Part], unused: Sequence[Part]) -> None:

@@ -27,7 +27,6 @@ from mesh.text_files import read_text
 
 NAME = "the process that packs the repository"
 LINKS_NAMED_MAX = 3
-ATTRIBUTES_BYTES_MAX = 1 << 20
 
 NO_USER_SETTINGS = {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull, "XDG_CONFIG_HOME": os.devnull}
 """The node owner's own ignore rules must not decide what is deployed."""
@@ -66,12 +65,6 @@ def _adopt(top: Path, job: dict[str, Any], warn: Warn) -> None:
         warn(f"leaving out symbolic links that loop or lead outside the repository: {named}")
     with (top / ".git" / "config").open("a", encoding="utf-8") as config:  # the origin identifies the project
         config.write(f'[remote "origin"]\n\turl = "{job["url"]}"\n')
-    if (top / ".gitmodules").is_file():
-        warn("submodules are not fetched; if the app needs them, deploy it from a clone")
-    if (top / ".gitattributes").is_file():
-        with (top / ".gitattributes").open("rb") as attributes:
-            if b"filter=lfs" in attributes.read(ATTRIBUTES_BYTES_MAX):
-                warn("Git LFS files are not fetched; if the app needs them, deploy it from a clone")
 
 
 def _upload(client: Client, job: dict[str, Any], reporter: Reporter) -> dict[str, Any]:

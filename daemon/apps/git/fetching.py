@@ -8,6 +8,7 @@ The lookups of followed branches come every minute, so their folders are in memo
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 import secrets
 import shlex
@@ -15,6 +16,7 @@ import shutil
 import stat
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from copy import copy
 from pathlib import Path
 
 import trio
@@ -22,9 +24,18 @@ import trio
 from daemon.apps.git.credentials import Credential, credential_for, remember_host
 from daemon.apps.git.failures import explain_failure
 from daemon.apps.git.source import COMMIT, Remote, Target, candidates, find_target
+from daemon.apps.git.submodules import empty_submodules, submodule_remote
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from mesh.errors import ExhaustedError, FailedError, MissingError, RefusedError, UnavailableError
+from mesh.errors import (
+    ExhaustedError,
+    FailedError,
+    FreecloudError,
+    MissingError,
+    RefusedError,
+    UnavailableError,
+    UsageError,
+)
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.context import ReplicaContext
 from scheduler.agent.disk_watch import DiskWatch, measure
@@ -41,6 +52,7 @@ SLOTS = 4
 QUEUE_S, LOOKUP_S, FETCH_S = 900.0, 60.0, 900.0
 MEMORY_BYTES = 1 << 30
 FILES_MAX = 200_000
+SUBMODULES_MAX = 50
 OUTPUT_BYTES_MAX = 1 << 20
 KNOWN_HOSTS_BYTES_MAX = 8192
 LOOKUP_BYTES_MAX = 8 << 20
@@ -51,6 +63,14 @@ FETCH = """
 git init -q --template= ${3:+"$3"} .
 git fetch -q --depth=1 --no-tags --no-recurse-submodules -- "$1" "$2"
 git checkout -q --detach 'FETCH_HEAD^{commit}'
+"""
+FETCH_SUBMODULE = """
+cd "./$2"
+commit=$(git rev-parse --verify "HEAD:$3") format=$(git rev-parse --show-object-format)
+cd "./$3"
+git init -q --template= --object-format="$format" .
+git fetch -q --depth=1 --no-tags --no-recurse-submodules -- "$1" "$commit"
+git checkout -q --detach "$commit"
 """
 SETTINGS = {
     "core.hooksPath": os.devnull, "gc.auto": "0", "maintenance.auto": "false", "fetch.unpackLimit": "1",
@@ -77,8 +97,9 @@ class Fetcher:
 
     async def clear(self) -> None:
         """Stop and delete what an earlier daemon left in the places that are not in use."""
-        for folder in await trio.Path(self._core.home.checkouts).glob("dockerfile-*"):
-            await trio.to_thread.run_sync(remove_tree, Path(folder))
+        for pattern in ("dockerfile-*", "schema-*"):
+            for folder in await trio.Path(self._core.home.checkouts).glob(pattern):
+                await trio.to_thread.run_sync(remove_tree, Path(folder))
         for left in await trio.to_thread.run_sync(self._left_in_memory):
             if (number := left.name.rpartition("-")[2]) in map(str, self._free):
                 await self._context.runtime.abandon(left / number / "run")
@@ -190,6 +211,8 @@ class Checkout:
         self._what = f"cannot fetch {remote.url}"
         self.remote = remote
         self.work = folder / "work" / remote.name
+        self.unfetched: list[str] = []
+        """Why submodules are empty. That matters only if the app's source contains them."""
 
     def create(self) -> None:
         """Create the folders, and load the owner's proxies and certificates. Blocks."""
@@ -224,7 +247,38 @@ class Checkout:
         commit = (await trio.to_thread.run_sync(_read, self.work / ".git" / "HEAD", 100)).strip()
         if not COMMIT.fullmatch(commit):
             raise FailedError(self._what, why="git checked out no commit", code="git.failed")
+        await self._fetch_submodules()
         return commit
+
+    async def _fetch_submodules(self) -> None:
+        waiting, count, deadline = [(".", self.remote)], 0, trio.current_time() + FETCH_S
+        while waiting:
+            folder, parent = waiting.pop()
+            try:
+                listed = await trio.to_thread.run_sync(empty_submodules, self.work, folder)
+            except (UsageError, OSError, RuntimeError):  # the last one for a loop of links
+                self.unfetched.append(f"{posixpath.normpath(f'{folder}/.gitmodules')} is not valid")
+                continue
+            for path, url in listed.items():
+                whole, count = posixpath.normpath(f"{folder}/{path}"), count + 1
+                left_s = deadline - trio.current_time()
+                if count > SUBMODULES_MAX or left_s <= 0:
+                    self.unfetched.append(f"a deploy fetches at most {SUBMODULES_MAX} submodules in {FETCH_S:g} s")
+                    return
+                try:
+                    anonymous = self._without_credential(submodule_remote(url, parent))
+                    await anonymous._run(FETCH_SUBMODULE, (anonymous.remote.url, folder, path), left_s)
+                except FreecloudError as error:
+                    self.unfetched.append(f"the submodule {whole} is not fetched: {error.why or error.what}")
+                    await trio.to_thread.run_sync(_empty, self.work / whole)
+                else:
+                    waiting.append((whole, anonymous.remote))
+
+    def _without_credential(self, remote: Remote) -> Checkout:
+        """Return a view of this checkout that runs git for another repository."""
+        other = copy(self)
+        other.remote, other._credential, other._what = remote, None, f"cannot fetch {remote.url}"
+        return other
 
     async def _run(self, script: str, arguments: Sequence[str], limit_s: float) -> None:
         run_folder, credential = self._folder / "run", self._credential
@@ -303,6 +357,12 @@ class Checkout:
         for number, (key, value) in enumerate(settings.items()):
             variables |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
         return variables | {"GIT_CONFIG_COUNT": str(len(settings))}
+
+
+def _empty(folder: Path) -> None:
+    """Remove what a failed fetch has left of a submodule. Blocks."""
+    remove_tree(folder)
+    folder.mkdir()
 
 
 def _read(path: Path, bytes_max: int) -> str:

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
+from daemon.apps.source.missing_content import EMPTY_SUBMODULE
 from daemon.base.children import spawn
 from daemon.cluster.core import NodeCore
 from mesh.dataclass import dataclass
-from mesh.errors import DeadlineError, FailedError, FreecloudError
+from mesh.errors import DeadlineError, FailedError, FreecloudError, UsageError
 
 if TYPE_CHECKING:
     from daemon.apps.git.fetching import Checkout
@@ -22,6 +23,7 @@ PROGRAM = (sys.executable, "-P", "-m", "daemon.apps.git.child")
 NAME = "the process that packs the repository"
 PREPARE_S = 900.0
 NOTES_MAX = 200
+REASONS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +61,9 @@ async def prepare(
                 await child.send({**job, **asdict(source), "secrets": secrets})
                 return Prepared(**(await child.follow(note))["result"], notes=notes)
         except FreecloudError as error:
+            if error.stable_code == EMPTY_SUBMODULE and checkout.unfetched:
+                why = "; ".join(checkout.unfetched[:REASONS_MAX])
+                raise UsageError(error.what, why=why, hint=error.hint, code=EMPTY_SUBMODULE) from error
             if error.stable_code != "keeper.crashed":  # the child shares the keeper's report of a bug
                 raise
             raise FailedError(error.what, why=error.why, hint=error.hint) from error

@@ -28,15 +28,18 @@ def pack(
         without: Files to leave out, because their content is stored as secrets.
 
     Raises:
-        UsageError: The folder is missing, empty or too large, or it contains a link that cannot be followed.
+        UsageError: The folder is missing, empty or too large, or it contains a link that cannot be followed, a
+            pointer of Git LFS or an empty submodule.
     """
     if not source.is_dir():
         raise UsageError(f"source folder {source} does not exist", hint="`source:` is relative to the manifest")
-    files, warnings = select(source, project or source)
+    selection = select(source, project or source)
+    selection.check_content()
+    files = selection.files
     for secret in without:
         identity = secret.stat()
         files = [file for file in files if not os.path.samestat(file.real.stat(), identity)]
-    for warning in warnings:
+    for warning in selection.warnings:
         warn(warning)
     if not files:
         hint = "check `source:` in the manifest, and the rules in .gitignore"

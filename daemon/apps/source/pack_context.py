@@ -11,6 +11,7 @@ from typing import IO, Any
 
 from daemon.apps.images.building_context import ATTRIBUTES, encode_attributes
 from daemon.apps.source.context_files import TOO_MUCH, ContainerFiles
+from daemon.apps.source.missing_content import check_content
 from daemon.apps.source.pack import BYTES_MAX, add_file, new_archive
 from daemon.base.reporting import Warn
 from mesh.errors import UsageError
@@ -41,6 +42,7 @@ def pack_for_containers(
     try:
         for manifest in manifests:
             files.add_manifest(manifest)
+        check_content(((source / name, real or source / name) for name, real in files.entries.items()), ".dockerignore")
         for warning in dict.fromkeys(files.warnings):
             warn(warning)
         if files.entries:

@@ -10,12 +10,14 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import replace
 
+from consensus.ledger.records import Release
 from daemon.apps.detection.database_steps import names_other_database
-from daemon.apps.detection.first_tables import FIRST_TABLES
+from daemon.apps.detection.first_tables import FIRST_TABLES, PRISMA_PUSH, creates_file_tables
 from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.schema_changes import changed_file, has_tables_of
 from daemon.deploys.steps.tables import count_tables
 from daemon.sql.replica_secrets import URL
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, RefusedError
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.servers import SERVERS, further_variables
 
@@ -50,8 +52,15 @@ def without_foreign_migration(draft: Draft, secrets: Mapping[str, str]) -> Draft
     return replace(draft, manifest=replace(manifest, release_command=""), notices=(*draft.notices, notice))
 
 
-async def without_second_creation(services: AppComponents, draft: Draft) -> Draft:
-    """Remove a command that creates the tables from the project's schema, unless the database is known to be empty."""
+async def without_second_creation(services: AppComponents, draft: Draft, bundle: str | None) -> Draft:
+    """Remove a command that creates the tables from the project's schema, if the database has them already.
+
+    Args:
+        bundle: The release's source; None for that of the current release.
+
+    Raises:
+        RefusedError: The schema has changed, and the command cannot apply that safely.
+    """
     manifest = draft.manifest
     is_chosen = "release_command" in dict(manifest.stored)
     if not manifest.release_command or is_chosen or FIRST_TABLES not in draft.written.text.splitlines():
@@ -59,8 +68,39 @@ async def without_second_creation(services: AppComponents, draft: Draft) -> Draf
     try:
         if manifest.has_database and not await count_tables(services, manifest.name):
             return draft
-        why = "the database has its tables; later changes of the schema are not applied"
+        why = "the database has its tables"
     except FreecloudError as error:
         why = f"the database cannot be checked for tables: {error}"
+    applied = has_tables_of(services.ledger.state, manifest.name)
+    changed = await _changed_since(services, draft, applied or draft.base, bundle)
+    if PRISMA_PUSH in manifest.release_command and manifest.has_database and (changed or applied is None):
+        notice = "the release command applies the schema to the existing tables; it fails if that would drop data"
+        return replace(draft, notices=(*draft.notices, notice))
+    if changed:
+        raise _refusal(manifest.name, changed, "release_command")
     notice = f"the detected release command is not run, because {why}"
     return replace(draft, manifest=replace(manifest, release_command=""), notices=(*draft.notices, notice))
+
+
+async def check_file_schema(services: AppComponents, draft: Draft, bundle: str | None) -> None:
+    """Refuse a changed schema if the start command creates tables only in an empty SQLite file, which is kept."""
+    manifest = draft.manifest
+    if creates_file_tables(manifest.command) and not manifest.discards_files:
+        applied = has_tables_of(services.ledger.state, manifest.name)
+        if changed := await _changed_since(services, draft, applied, bundle):
+            raise _refusal(manifest.name, changed, "command")
+
+
+async def _changed_since(services: AppComponents, draft: Draft, earlier: Release | None, bundle: str | None) -> str:
+    if earlier is None or draft.base is None:
+        return ""
+    return await changed_file(services, earlier.bundle, bundle or draft.base.bundle)
+
+
+def _refusal(app: str, file: str, key: str) -> RefusedError:
+    return RefusedError(
+        f"cannot deploy {app}",
+        why=f"the schema in {file} has changed, and the project has no migrations that change the existing tables",
+        hint=f"add migrations, or name a command that changes them with `freecloud apps set {app} {key}=...`",
+        code="deploy.schema-changed",
+    )

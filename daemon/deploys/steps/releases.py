@@ -97,7 +97,7 @@ async def release_one_app(
 
             images = images or ReleaseImages(services, bundle, stored, emit)
             draft = await images.complete(draft)
-        draft = await _guard_migration(services, draft)
+        draft = await _guard_migration(services, draft, bundle)
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)
@@ -146,14 +146,18 @@ async def _keep_written_data(
     return await make_draft() if is_amended else draft
 
 
-async def _guard_migration(services: AppComponents, draft: Draft) -> Draft:
+async def _guard_migration(services: AppComponents, draft: Draft, bundle: str | None) -> Draft:
+    if "test -s " in draft.manifest.command:
+        from daemon.deploys.steps.inferred_migration import check_file_schema
+
+        await check_file_schema(services, draft, bundle)
     if INFERRED not in draft.written.text.splitlines():
         return draft
     from daemon.deploys.steps.inferred_migration import without_foreign_migration, without_second_creation
 
     secrets = app_secrets_of(services).read(draft.manifest.name)
     draft = without_foreign_migration(draft, {name: each.value for name, each in secrets.items()})
-    return await without_second_creation(services, draft)
+    return await without_second_creation(services, draft, bundle)
 
 
 async def _with_origin(services: AppComponents, caller: Caller, draft: Draft, url: str | None) -> Draft:

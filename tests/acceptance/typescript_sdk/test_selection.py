@@ -50,7 +50,7 @@ chmod 0 closed a.log; mkfifo pipe.log
 ln -s ../shared shared; ln -s "$PWD/main.py" absolute; ln -s ../secret.key key; ln -s .venv/bin/python python
 ln -s gone.log latest; ln -s /absent/.venv/bin/pip pip; mkdir ~/v; touch ~/v/pyvenv.cfg; ln -s ~/v tools
 """
-KEPT = ".env .gitignore absolute keep.log main.py plain run shared/lib.py sub/own.txt tracked.log é.py"
+KEPT = ".env .gitignore absolute keep.log main.py own.txt plain run shared/lib.py sub/own.txt tracked.log é.py"
 WORK_TREE = """
 git init -q ../main; cd ../main; mkdir app; touch app/a.log app/b.log app/main.py; git add .; git commit -qm first
 echo '*.log' > .git/info/exclude; git worktree add -q ../top; cd ../top; touch app/c.log
@@ -71,6 +71,16 @@ CASES = {
         "main.py n/b",
     ),
     "link-outside": (APP + "git init -q; touch ../private; ln -s ../../private app/link", None),
+    "deploy-ignore": (
+        APP
+        + "git init -q; cd app; touch a.md id.pem; git add .; echo '*.md' > .freecloudignore; echo id* > .gitignore",
+        ".freecloudignore .gitignore main.py",
+    ),
+    "lfs-pointer": (
+        APP + "printf 'version https://git-lfs.github.com/spec/v1\\noid sha256:%064d\\nsize 1\\n' 0 > app/link",
+        None,
+    ),
+    "empty-submodule": (APP + "mkdir app/link; printf '[submodule \"l\"]\\npath = app/link' > .gitmodules", None),
     "link-hidden": (APP + "touch .private; ln -s ../.private app/link", None),
     "link-broken": (APP + "ln -s absent app/link", None),
     "link-loop": (APP + "ln -s . app/link", None),

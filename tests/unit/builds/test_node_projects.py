@@ -158,3 +158,12 @@ def test_an_install_that_writes_code_is_not_saved(saved: AppBuilds, name: str, r
     (source / name).write_text("generated")
     assert node_cache.save(saved, source, reuse, None) == f"the install {reason}"
     assert not saved.modules.exists()
+
+
+@pytest.mark.parametrize(("code", "is_saved"), [("copy(process.env.INIT_CWD + '/theme.json')", False), ("get()", True)])
+def test_an_install_is_not_saved_if_a_dependency_reads_the_project(saved: AppBuilds, code: str, is_saved: bool) -> None:
+    source = write(saved.source("b"), WORKSPACE)
+    reuse = plan(source)
+    write(source / "node_modules/@a/b", {"package.json": {"scripts": {"postinstall": "node setup"}}, "setup.js": code})
+    reason = node_cache.save(saved, source, reuse, None)
+    assert reason == ("" if is_saved else "the install script of @a/b reads the project")

@@ -5,6 +5,9 @@ import { matches, matchesAnyNameIn, parseRules, type Rule } from "./patterns.js"
 import { encodingOf } from "./text.js";
 import { binary, bytesOf, fileAt, type FileEntry, type Folder } from "./tree.js";
 
+/** Has the format of .gitignore, and also keeps files that git tracks out of a deploy. */
+export const DEPLOY_IGNORE = ".freecloudignore";
+const GITIGNORE = ".gitignore";
 const RULES_BYTES_MAX = 1024 * 1024;
 
 export interface Ignores {
@@ -22,7 +25,9 @@ export interface Ignores {
   tracked: Set<string>;
   /** The rules of the repository that contains this one. */
   outer?: Ignores;
-  /** Only the .gitignore files within the source folder; one set for each path that leads here. */
+  /** The name of the files that these rules come from. */
+  fileName: string;
+  /** Only the files within the source folder; one set for each file name and path that leads here. */
   own: Ignores[];
 }
 
@@ -34,8 +39,9 @@ export async function ignoresOf(root: Folder, path: string[]): Promise<Ignores> 
     folder = (await folder.list()).get(name) as Folder;
     ignores = await enter(ignores, folder);
   }
-  const own = await withGitignore({ ...ignores, rules: [], outer: undefined, ignoredBy: undefined }, folder);
-  return { ...ignores, own: [own] };
+  const empty = { ...ignores, rules: [], outer: undefined, ignoredBy: undefined };
+  const own = [GITIGNORE, DEPLOY_IGNORE].map((fileName) => withGitignore({ ...empty, fileName }, folder));
+  return { ...ignores, own: await Promise.all(own) };
 }
 
 /** Return the rules of a subfolder, which may be a repository of its own. */
@@ -59,10 +65,20 @@ export function asSource(ignores: Ignores): Ignores {
   return { ...ignores, ignoredBy: undefined, rules };
 }
 
-/** Return the rule that leaves an entry out. A rule within the source also applies to a file that git tracks. */
+/** Return whether git tracks a file of this folder, or a file below one of its folders. */
+export function isTracked(ignores: Ignores, name: string): boolean {
+  return ignores.tracked.has(folded(ignores, pathOf(ignores, name)));
+}
+
+/** Return the rule of git that excludes an entry. A rule within the source also applies to one that git tracks. */
 export function ignoringRule(ignores: Ignores, name: string, isFolder: boolean): Rule | undefined {
-  const isTracked = ignores.tracked.has(folded(ignores, pathOf(ignores, name)));
-  const candidates = isTracked ? ignores.own : [ignores, ...ignores.own];
+  const rule = isTracked(ignores, name) ? undefined : excludingRule(ignores, name, isFolder);
+  return rule ?? ruleInSource(ignores, name, isFolder, GITIGNORE);
+}
+
+/** Return the rule of an ignore file within the source that excludes an entry, in whichever repository it lies. */
+export function ruleInSource(ignores: Ignores, name: string, isFolder: boolean, fileName: string): Rule | undefined {
+  const candidates = ignores.own.filter((own) => own.fileName === fileName);
   return candidates.map((each) => excludingRule(each, name, isFolder)).find(Boolean);
 }
 
@@ -80,7 +96,16 @@ export function includesByName(ignores: Ignores, name: string, isFolder: boolean
 async function atTop(folder: Folder, shown: string): Promise<Ignores> {
   const repository = await (folder.repository?.(true) ?? repositoryAt(folder));
   const { ignoreCase = false, precompose = true } = repository ?? {};
-  const top: Ignores = { shown, prefix: "", rules: [], ignoreCase, precompose, tracked: new Set(), own: [] };
+  const top: Ignores = {
+    shown,
+    prefix: "",
+    rules: [],
+    ignoreCase,
+    precompose,
+    tracked: new Set(),
+    fileName: GITIGNORE,
+    own: [],
+  };
   for (const tracked of (await repository?.tracked()) ?? []) {
     for (let path = folded(top, tracked); path && !top.tracked.has(path); path = path.replace(/\/?[^/]*$/, "")) {
       top.tracked.add(path);
@@ -101,7 +126,7 @@ function below(ignores: Ignores, name: string): Ignores {
 }
 
 async function withGitignore(ignores: Ignores, folder: Folder): Promise<Ignores> {
-  return withRules(ignores, await fileAt(folder, [".gitignore"]), ".gitignore");
+  return withRules(ignores, await fileAt(folder, [ignores.fileName]), ignores.fileName);
 }
 
 async function withRules(ignores: Ignores, file: FileEntry | undefined, name: string): Promise<Ignores> {

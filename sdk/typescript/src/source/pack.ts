@@ -3,17 +3,27 @@
 import { chunksOf } from "../streams.js";
 import { PACKED_BYTES_MAX, type SelectedFile, type Selection, tooLarge } from "./select.js";
 import { BLOCK_BYTES, fileHeader, folderHeader, paddingOf } from "./tar.js";
-import { binary, type Bytes, bytesOf, collect, SMALL_FILE_BYTES, streamOf, unreadable } from "./tree.js";
+import { binary, type Bytes, bytesOf, collect, SMALL_FILE_BYTES, sourceError, streamOf, unreadable } from "./tree.js";
 
 const READ_AHEAD = 32;
 /** Opening a file takes about as long as packing this many bytes. */
 const FILE_COST_BYTES = 32 * 1024;
 const PROGRAM_STARTS = ["#!", "\x7fELF"];
+const POINTER_BYTES_MAX = 1024;
+/** Source: docs/spec.md of Git LFS. */
+const POINTER = /^version https:\/\/(git-lfs|hawser)\.github\.com\/spec\/v1\r?\n(ext-.*\n)*oid sha256:[0-9a-f]{64}/;
+const UNNEEDED = "If the app does not need it, list it in .freecloudignore, or in .dockerignore for a container.";
 
 type OnProgress = (percent: number, packedFiles: number) => void;
 
 export async function pack(selection: Selection, onProgress: OnProgress, signal: AbortSignal): Promise<Blob> {
-  const { files } = selection;
+  const { files, emptySubmodules = [] } = selection;
+  if (emptySubmodules[0] !== undefined) {
+    throw sourceError(`cannot deploy ${emptySubmodules[0]}`, {
+      detail: "It is a submodule that is not checked out.",
+      hint: `Run \`git submodule update --init --recursive\` in a clone, and deploy that. ${UNNEEDED}`,
+    });
+  }
   const overLimit = tooLarge("the packed source is larger than the limit of 256 MiB", files);
   if (selection.isArchive && files[0]) return collect(streamOf(contentOf(files[0])), PACKED_BYTES_MAX, overLimit);
   const tar = streamOf(tarOf(selection, onProgress, signal));
@@ -62,6 +72,12 @@ async function readIfSmall(file: SelectedFile): Promise<Bytes[] | undefined> {
   if (file.size > SMALL_FILE_BYTES) return undefined;
   const chunks: Bytes[] = [];
   for await (const chunk of contentOf(file)) chunks.push(chunk);
+  if (file.size < POINTER_BYTES_MAX && POINTER.test(chunks.map(binary).join(""))) {
+    throw sourceError(`cannot deploy ${file.path}`, {
+      detail: "It is a pointer of Git LFS, and not the file itself.",
+      hint: `Run \`git lfs pull\` in a clone, and deploy that. ${UNNEEDED}`,
+    });
+  }
   return chunks;
 }
 

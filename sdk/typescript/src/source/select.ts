@@ -6,22 +6,27 @@
  */
 
 import { formatBytes, plural } from "../format.js";
-import { repositoryAt } from "./git.js";
+import { parseConfig, repositoryAt } from "./git.js";
 import {
   asSource,
+  DEPLOY_IGNORE,
   enter,
   follow,
   type Ignores,
   ignoresOf,
   ignoringRule,
   includesByName,
+  isTracked,
   ruleInAnyRepository,
+  ruleInSource,
 } from "./ignores.js";
 import { matches, parseRules } from "./patterns.js";
+import { skimText } from "./text.js";
 import {
   DEPTH_MAX,
   type Entry,
   entryAt,
+  fileAt,
   type FileEntry,
   fileOf,
   type Folder,
@@ -36,12 +41,14 @@ import {
 export const FILES_MAX = 20_000;
 export const BYTES_MAX = 1024 * 1024 * 1024;
 export const PACKED_BYTES_MAX = 256 * 1024 * 1024;
-export const TOO_MUCH = "Add the files that the app does not need to .gitignore, and try again.";
+export const TOO_MUCH =
+  "Add the files that the app does not need to .gitignore, or to .freecloudignore if git tracks them.";
 
 const FOLDERS_MAX = 40_000;
 const SIZES_AT_ONCE = 64;
 const ALWAYS_IGNORED = parseRules(".venv/\n__pycache__/\n*.pyc\nnode_modules/\n.DS_Store", "");
 const PLACEHOLDERS = [".gitignore", ".gitkeep", ".keep", "app.yaml"];
+const KEY_FILE = /^(id_(rsa|dsa|ecdsa|ed25519)|.*\.(pem|key|p12|pfx|jks|keystore))$/is;
 const VENV_MARK = "pyvenv.cfg";
 const VENV_PARTS = [VENV_MARK, "bin", "include", "lib", "lib64", "Include", "Lib", "Scripts"];
 const BUILT_IN = "always left out";
@@ -65,6 +72,8 @@ export interface Selection {
   envFiles: string[];
   bytes: number;
   warnings: string[];
+  /** Submodules that the source contains, and that have no files. */
+  emptySubmodules?: string[];
   /** Whether `source:` names an archive. It is the only file then, and is uploaded as it is. */
   isArchive: boolean;
 }
@@ -113,9 +122,9 @@ export async function select(root: Folder, from: string[], source: string, optio
   const files = await withSizes(walk.files, options.signal);
   const bytes = files.reduce((sum, file) => sum + file.size, 0);
   if (bytes > BYTES_MAX) throw tooLarge(`the source has ${formatBytes(bytes)}, and the limit is 1 GiB`, files);
-  const { leftOut, envFiles } = walk;
+  const { leftOut, envFiles, emptySubmodules } = walk;
   const warnings = [...walk.warnings, ...(options.disk ? [] : await unlistedFiles(root, found.path))];
-  return { files, leftOut, envFiles, bytes, warnings, isArchive: false } satisfies Selection;
+  return { files, leftOut, envFiles, bytes, warnings, emptySubmodules, isArchive: false } satisfies Selection;
 }
 
 export function tooLarge(title: string, files: SelectedFile[]) {
@@ -207,6 +216,8 @@ class Walk {
   readonly leftOut: Selection["leftOut"] = [];
   readonly envFiles: string[] = [];
   readonly warnings: string[] = [];
+  readonly emptySubmodules: string[] = [];
+  private readonly despiteRules: string[] = [];
 
   constructor(
     private readonly root: Folder,
@@ -226,6 +237,11 @@ class Walk {
       }
       for (const below of (await this.visit(place)).reverse()) pending.push(below);
     }
+    const [first, ...others] = this.despiteRules;
+    if (!first) return;
+    const more = others.length > 0 ? ` and ${others.length} more` : "";
+    const cure = `To leave such files out, list them in ${DEPLOY_IGNORE}.`;
+    this.warnings.push(`Deploying ${first}${more}, which git tracks although .gitignore lists it. ${cure}`);
   }
 
   /** Take the files of one folder, and return its subfolders. */
@@ -237,6 +253,7 @@ class Walk {
       const path = place.path + entry.name;
       const isVenvPart = isVenv && VENV_PARTS.includes(entry.name);
       const reason = isVenvPart ? "part of a virtual environment" : await this.reason(path, entry, place.ignores);
+      if (!this.options.rule && entry.kind === "file") this.noteTracked(path, entry.name, place.ignores, !reason);
       if (reason) this.leftOut.push({ path: entry.kind === "folder" ? `${path}/` : path, reason });
       else if (entry.kind === "file") this.take(path, entry);
       else if (entry.kind === "link") folders.push(...(await this.follow(place, entry)));
@@ -245,7 +262,50 @@ class Walk {
         folders.push({ ...place, path: `${path}/`, real: [...place.real, entry.name], folder: entry, ignores });
       }
     }
+    await this.findEmptySubmodules(place);
     return folders;
+  }
+
+  /** Prepare the warning about a file that git tracks and ignores. */
+  private noteTracked(path: string, name: string, ignores: Ignores, isTaken: boolean): void {
+    if (!isTracked(ignores, name) || !ignoringRule(ignores, name, false)) return;
+    if (isTaken) this.despiteRules.push(path);
+    else if (KEY_FILE.test(name) && !ruleInSource(ignores, name, false, DEPLOY_IGNORE)) {
+      const cure = `If the app needs it, add the line !${name} to .gitignore.`;
+      this.warnings.push(`${path} is left out of the deploy, because it may be a private key. ${cure}`);
+    }
+  }
+
+  /** Read the folder's .gitmodules, and for the source folder also those above it. A browser may list no empty folder. */
+  private async findEmptySubmodules(place: Place): Promise<void> {
+    const lowest = place === this.top ? 0 : place.real.length;
+    for (let depth = place.real.length; depth >= lowest; depth -= 1) {
+      const top = place.real.slice(0, depth);
+      const folder = depth === place.real.length ? place.folder : await entryAt(this.root, top);
+      const file = folder?.kind === "folder" ? await fileAt(folder, [".gitmodules"]) : undefined;
+      for (const [key, value] of file ? parseConfig(await skimText(file), ".gitmodules") : []) {
+        const real = [...top, ...value.split("/").filter(Boolean)];
+        if (!key.endsWith(".path") || !isWithin(real, place.real)) continue;
+        const entry = await entryAt(this.root, real);
+        const isEmpty = entry?.kind === "folder" ? (await entry.list()).size === 0 : await this.isUnlisted(real, entry);
+        const path = place.path + real.slice(place.real.length).join("/");
+        if (isEmpty && (await this.isWanted(path, real))) this.emptySubmodules.push(path);
+      }
+    }
+  }
+
+  /** Tell a folder that the browser has skipped from one that only an outdated .gitmodules names. */
+  private async isUnlisted(real: string[], entry: Entry | undefined): Promise<boolean> {
+    if (entry || this.options.disk) return false;
+    const tracked = await (await repositoryAt(this.root))?.tracked();
+    return !tracked?.length || tracked.some((path) => readable(path) === real.join("/"));
+  }
+
+  private async isWanted(path: string, real: string[]): Promise<boolean> {
+    const { rule } = this.options;
+    if (!rule) return (await this.rulesAt(real)) !== undefined;
+    const parts = path.split("/");
+    return parts.every((_, index) => !rule(parts.slice(0, index + 1).join("/"), true));
   }
 
   private async reason(path: string, entry: Entry, ignores: Ignores): Promise<string | undefined> {
@@ -329,7 +389,11 @@ async function reasonToLeaveOut(entry: Entry, ignores: Ignores): Promise<string 
   const { name } = entry;
   const isFolder = entry.kind === "folder";
   if (name.toLowerCase() === ".git") return BUILT_IN;
+  const listed = ruleInSource(ignores, name, isFolder, DEPLOY_IGNORE);
+  if (listed) return listed.origin;
   if (await isAlwaysLeftOut(entry)) return includesByName(ignores, name, isFolder) ? undefined : BUILT_IN;
-  const isEnv = !isFolder && isEnvFile(name);
-  return (isEnv ? ruleInAnyRepository(ignores, name) : ignoringRule(ignores, name, isFolder))?.origin;
+  if (!isFolder && isEnvFile(name)) return ruleInAnyRepository(ignores, name)?.origin;
+  const mayBeKey = !isFolder && KEY_FILE.test(name);
+  if (isTracked(ignores, name) && !mayBeKey && entry.kind !== "link") return undefined;
+  return ignoringRule(ignores, name, isFolder)?.origin;
 }

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from cli import output
 from daemon.apps.source.pack import pack
+from daemon.apps.source.pack_context import pack_for_containers
 from mesh.errors import UsageError
 
 pytestmark = pytest.mark.integration
@@ -165,10 +166,54 @@ def test_tracked_files_are_packed_despite_a_rule_from_outside(option: str, objec
     assert packed(repo) == kept_by_git(repo) > {"lib/8", "lib/intended"}
 
 
-def test_a_rule_within_the_source_keeps_a_tracked_file_out(repo: Path) -> None:
-    write(repo, {".gitignore": "*.pem\nprivate/"}, "app.py", "id.pem", "lib/id.pem", "private/notes")
+def test_tracked_files_are_packed_despite_a_rule_within_the_source(repo: Path, capsys) -> None:
+    write(repo, {".gitignore": "*.pem\nlib/"}, "app.py", "id.pem", "lib/id.pem", "lib/util.py")
     git(repo, "add", "--force", ".")
-    assert packed(repo) == {".gitignore", "app.py"}
+    write(repo, {}, "lib/untracked.py")
+    assert packed(repo) == {".gitignore", "app.py", "lib/util.py"}
+    warnings = capsys.readouterr().err
+    assert "lib/util.py, which git tracks" in warnings and "id.pem is left out" in warnings
+
+
+def test_a_freecloudignore_keeps_tracked_files_out(repo: Path) -> None:
+    files = {".freecloudignore": "private/\n*.md", "lib/.freecloudignore": "!keep.md"}
+    write(repo, files, "app.py", "private/notes", "lib/a.md", "lib/keep.md")
+    git(repo, "add", ".")
+    assert packed(repo) == {*files, "app.py", "lib/keep.md"}
+
+
+POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 12345\n"
+
+
+def refusals(source: Path) -> list[str]:
+    """Pack a source for a process and for a container, and return both errors."""
+    write(source, {"Dockerfile": "FROM scratch\nCOPY . /"})
+    with pytest.raises(UsageError) as process:
+        packed(source)
+    with pytest.raises(UsageError) as container:
+        pack_for_containers(source, io.BytesIO(), [{"dockerfile": True}], warn=output.warn)
+    return [str(process.value), str(container.value)]
+
+
+def test_a_pointer_of_git_lfs_is_refused_unless_it_is_left_out(repo: Path) -> None:
+    write(repo, {"models/a.bin": POINTER, "about.txt": f"A pointer looks like this: {POINTER}"})
+    assert all("models/a.bin" in error and "pointer of Git LFS" in error for error in refusals(repo))
+    write(repo, {".freecloudignore": "models"})
+    assert "about.txt" in packed(repo)
+
+
+@pytest.mark.parametrize("is_download", [False, True])
+def test_an_empty_submodule_is_refused_unless_it_is_left_out(repo: Path, is_download: bool) -> None:
+    write(repo, {".gitmodules": '[submodule "a.b"]\npath = web/theme\nurl = ../theme'}, "web/index.html", "api/app.py")
+    git(repo, "update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},web/theme")
+    for empty in ("web/theme", "api/uploads"):
+        (repo / empty).mkdir()
+    if is_download:
+        shutil.rmtree(repo / ".git")
+    assert all("web/theme" in error and "submodule" in error for error in refusals(repo / "web"))
+    assert packed(repo / "api") == {"app.py"}
+    write(repo, {"web/.freecloudignore": "theme"})
+    assert "index.html" in packed(repo / "web")
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])

@@ -12,6 +12,11 @@ from pathlib import Path
 from freecloud._shared import git_repository as git
 from freecloud._shared.git_patterns import Rule, parse_rules
 
+GITIGNORE = ".gitignore"
+
+DEPLOY_IGNORE = ".freecloudignore"
+"""Has the format of .gitignore, and also keeps files that git tracks out of a deploy."""
+
 
 class Ignores:
     """The ignore rules in force in one folder.
@@ -29,7 +34,8 @@ class Ignores:
         self._folder, self._prefix = top, b""
         self._rules: list[Rule] = []  # lowest precedence first
         self._tracked: set[bytes] = set()  # files, and the folders that lead to them
-        # Only the .gitignore files at or below the folder given to `of`; one set for each path that leads here.
+        self._file_name = GITIGNORE
+        # Only the files at or below the folder given to `of`; one set for each file name and path that leads here.
         self._own: tuple[Ignores, ...] = ()
         self.folder_is_ignored = False
         named = settings.get("core.excludesfile")
@@ -52,11 +58,14 @@ class Ignores:
         ignores = cls(top, repository)
         for name in folder.relative_to(top).parts:
             ignores = ignores.enter(name)
-        own = copy(ignores)
-        own._rules, own._outer, own.folder_is_ignored = [], None, False
-        own._add_gitignore()
-        ignores._own = (own,)
+        ignores._own = (ignores._starting_here(GITIGNORE), ignores._starting_here(DEPLOY_IGNORE))
         return ignores
+
+    def _starting_here(self, file_name: str) -> Ignores:
+        own = copy(self)
+        own._rules, own._outer, own.folder_is_ignored, own._file_name = [], None, False, file_name
+        own._add_gitignore()
+        return own
 
     def enter(self, name: str) -> Ignores:
         """Return the rules of a subfolder."""
@@ -95,13 +104,17 @@ class Ignores:
         """Return whether the rules of this repository, or of one that contains it, exclude a file."""
         return self.matches(name, False) or (self._outer is not None and self._outer.matches_in_any_repository(name))
 
-    def matches_in_source(self, name: str, is_folder: bool) -> bool:
-        """Return whether a .gitignore within the source folder excludes an entry, in whichever repository it lies."""
-        return any(own.matches(name, is_folder) for own in self._own)
+    def matches_in_source(self, name: str, is_folder: bool, file_name: str) -> bool:
+        """Return whether an ignore file within the source folder excludes an entry, in whichever repository it lies."""
+        return any(own.matches(name, is_folder) for own in self._own if own._file_name == file_name)
+
+    def is_tracked(self, name: str) -> bool:
+        """Return whether git tracks a file of this folder, or a file below one of its folders."""
+        return self._folded(self._path(name)) in self._tracked
 
     def ignores(self, name: str, is_folder: bool) -> bool:
         """Return whether git ignores an entry of this folder. It never ignores what it tracks."""
-        return self._folded(self._path(name)) not in self._tracked and self.matches(name, is_folder)
+        return not self.is_tracked(name) and self.matches(name, is_folder)
 
     def includes_by_name(self, name: str, is_folder: bool) -> bool:
         """Return whether a rule such as `!node_modules/` asks for this entry. A catch-all such as `!*/` does not."""
@@ -133,8 +146,8 @@ class Ignores:
         return path.lower() if self._ignore_case else path
 
     def _add_gitignore(self) -> None:
-        if not (self._folder / ".gitignore").is_symlink():  # git does not follow it
-            self._add(self._folder / ".gitignore")
+        if not (self._folder / self._file_name).is_symlink():  # git does not follow it
+            self._add(self._folder / self._file_name)
 
     def _add(self, file: Path) -> None:
         self._rules = self._rules + parse_rules(_as_utf8(git.read(file)), self._prefix, ignore_case=self._ignore_case)

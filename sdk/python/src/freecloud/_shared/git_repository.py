@@ -192,6 +192,13 @@ def _holds(condition: str, file: Path, repository: Repository, urls: list[str]) 
     return any(glob.fullmatch(os.fsencode(candidate)) for candidate in candidates)
 
 
+def submodules(top: Path) -> dict[str, str]:
+    """Return the URL of each submodule in a folder's .gitmodules, by its path."""
+    settings = dict(_parse_config(top / ".gitmodules"))
+    names = [key.removesuffix(".path") for key in settings if key.startswith("submodule.") and key.endswith(".path")]
+    return {settings[f"{name}.path"].rstrip("/"): settings.get(f"{name}.url", "") for name in names}
+
+
 def tracked_paths(repository: Repository, settings: dict[str, str]) -> set[bytes]:
     """Return the paths in the index, relative to the top of the work tree.
 

@@ -13,6 +13,7 @@ from typing import IO, Any
 from freecloud._shared.base_reporting import Warn
 from freecloud._shared.images_building_context import ATTRIBUTES, encode_attributes
 from freecloud._shared.source_context_files import TOO_MUCH, ContainerFiles
+from freecloud._shared.source_missing_content import check_content
 from freecloud._shared.source_pack import BYTES_MAX, add_file, new_archive
 from freecloud.errors import UsageError
 
@@ -42,6 +43,7 @@ def pack_for_containers(
     try:
         for manifest in manifests:
             files.add_manifest(manifest)
+        check_content(((source / name, real or source / name) for name, real in files.entries.items()), ".dockerignore")
         for warning in dict.fromkeys(files.warnings):
             warn(warning)
         if files.entries:

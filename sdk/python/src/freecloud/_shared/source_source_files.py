@@ -1,8 +1,9 @@
 # Generated from daemon/apps/source/source_files.py by `make docs`. Do not edit.
 """Selection of the files that a deploy uploads.
 
-Files that git ignores are left out, and so are `.git`, virtual environments, `node_modules` and byte code. A symbolic
-link is replaced by its target if that lies in the same repository and is not ignored.
+Files that git ignores or that `.freecloudignore` lists are left out, and so are `.git`, virtual environments,
+`node_modules` and byte code. A symbolic link is replaced by its target if that lies in the same repository and is not
+ignored.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from freecloud._shared.git_ignores import Ignores
+from freecloud._shared.git_ignores import DEPLOY_IGNORE, GITIGNORE, Ignores
 from freecloud._shared.git_patterns import parse_rules
 from freecloud._shared.git_repository import expanded, repository_around
+from freecloud._shared.source_missing_content import check_content
 from freecloud.errors import UsageError
 
 ENTRIES_MAX = 20_000
@@ -33,7 +35,8 @@ VENV_PARTS = (VENV_MARK, "bin", "include", "lib", "lib64", "Include", "Lib", "Sc
 
 ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
 ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)
-TOO_MUCH = "add the files that the app does not need to .gitignore"
+KEY_FILE = re.compile(r"id_(rsa|dsa|ecdsa|ed25519)|.*\.(pem|key|p12|pfx|jks|keystore)", re.IGNORECASE | re.DOTALL)
+TOO_MUCH = "add the files that the app does not need to .gitignore, or to .freecloudignore if git tracks them"
 REPLACE_LINK = "replace the link with a copy, or add it to .gitignore"
 
 
@@ -49,6 +52,11 @@ class Selection(NamedTuple):
 
     files: list[SourceFile]
     warnings: list[str]
+    empty_folders: list[SourceFile]
+
+    def check_content(self) -> None:
+        """Raise UsageError if a pointer of Git LFS or an empty submodule stands in for a part of the source."""
+        check_content([*self.empty_folders, *self.files], DEPLOY_IGNORE)
 
 
 def select(source: Path, project: Path) -> Selection:
@@ -64,7 +72,7 @@ def select(source: Path, project: Path) -> Selection:
     walk = _Walk(source, project, ignores)
     kept = [] if ignores.folder_is_ignored else list(walk.files())
     if any(file.path.name not in PLACEHOLDERS for file in kept):
-        return Selection(kept, walk.warnings)
+        return Selection(kept, walk.warnings, walk.empty_folders)
     walk = _Walk(source, project, ignores.as_source())
     files = list(walk.files())
     if extra := len(files) - len(kept):
@@ -74,7 +82,7 @@ def select(source: Path, project: Path) -> Selection:
     if notable := [path for path in walk.left_out if not is_env_file(path.name) and not _is_built_in(path, True)]:
         more = f" and {len(notable) - 1} more" if len(notable) > 1 else ""
         walk.warnings.append(f"ignore rules leave {notable[0]}{more} out of the deploy")
-    return Selection(files, walk.warnings)
+    return Selection(files, walk.warnings, walk.empty_folders)
 
 
 def is_env_file(name: str) -> bool:
@@ -109,7 +117,9 @@ class _Walk:
         self._project = project.resolve()
         self._boundary: _Boundary | None = None
         self.left_out: list[Path] = []
+        self.empty_folders: list[SourceFile] = []
         self.warnings: list[str] = []
+        self._despite_rules: list[Path] = []
 
     def files(self) -> Iterator[SourceFile]:
         source, count, linked_folders = self._top.path, 0, 0
@@ -129,9 +139,15 @@ class _Walk:
                         raise UsageError(what, hint=TOO_MUCH)
                     folders.append(entry)
             pending.extend(reversed(folders))
+        if paths := self._despite_rules:
+            more = f" and {len(paths) - 1} more" if len(paths) > 1 else ""
+            cure = f"to leave such files out, list them in {DEPLOY_IGNORE}"
+            self.warnings.append(f"deploying {paths[0]}{more}, which git tracks although .gitignore lists it; {cure}")
 
     def _entries(self, folder: _Folder) -> Iterator[SourceFile | _Folder]:
         names = sorted(entry.name for entry in folder.real.iterdir())
+        if not names:
+            self.empty_folders.append(SourceFile(folder.path, folder.real))
         if folder is self._top and VENV_MARK in names:
             parts = [name for name in names if name in VENV_PARTS]
             self.warnings.append(f"{folder.path} is also a virtual environment; leaving out {', '.join(parts)}")
@@ -142,11 +158,16 @@ class _Walk:
             is_folder = not is_link and real.is_dir()
             if _is_left_out(real, is_folder, folder.ignores):
                 self.left_out.append(path)
+                if _is_withheld_key(name, folder.ignores):
+                    cure = f"if the app needs it, add the line !{name} to .gitignore"
+                    self.warnings.append(f"{path} is left out of the deploy, because it may be a private key; {cure}")
             elif is_link:
                 yield from self._follow(folder, name)
             elif is_folder:
                 yield _Folder(path, real, folder.ignores.enter(name), folder.linked_from)
             else:
+                if folder.ignores.matches_in_source(name, False, GITIGNORE):
+                    self._despite_rules.append(path)
                 yield _regular(path, real)
 
     def _follow(self, folder: _Folder, name: str) -> Iterator[SourceFile | _Folder]:
@@ -254,13 +275,24 @@ def _is_left_out(path: Path, is_folder: bool, ignores: Ignores) -> bool:
     name = path.name
     if name.lower() == ".git":  # a link can spell it in another case on macOS and Windows
         return True
+    if ignores.matches_in_source(name, is_folder, DEPLOY_IGNORE):
+        return True
     if _is_built_in(path, is_folder or path.is_symlink()):
         return not ignores.includes_by_name(name, is_folder)
     if not is_folder and is_env_file(name):
         # Stricter than git: a .env that was committed by mistake, or lies in a submodule, still obeys the rule.
         return ignores.matches_in_any_repository(name)
-    # Also stricter than git: a rule within the source is how users keep a committed file out of a deploy.
-    return ignores.ignores(name, is_folder) or ignores.matches_in_source(name, is_folder)
+    may_be_key = not is_folder and KEY_FILE.fullmatch(name) is not None
+    if ignores.is_tracked(name) and not may_be_key and not path.is_symlink():
+        return False
+    # Also stricter than git: a rule within the source applies to a committed key or link, and in a nested repository.
+    return ignores.ignores(name, is_folder) or ignores.matches_in_source(name, is_folder, GITIGNORE)
+
+
+def _is_withheld_key(name: str, ignores: Ignores) -> bool:
+    """Check whether a file that git tracks is left out only because of its name."""
+    is_listed = ignores.matches_in_source(name, False, DEPLOY_IGNORE)
+    return KEY_FILE.fullmatch(name) is not None and ignores.is_tracked(name) and not is_listed
 
 
 def _is_built_in(path: Path, may_be_folder: bool) -> bool:

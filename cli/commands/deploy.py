@@ -69,7 +69,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         help="store the variables of a .env file as secrets of the app, from this release on",
     )
     parser.add_argument(
-        "--refresh-packages", action="store_true", help="take the newest versions that `packages` and `versions` allow"
+        "--refresh-packages", action="store_true", help="choose the newest allowed versions of all packages again"
     )
     add_page_check_flag(parser)
     add_detach_flag(parser)

@@ -216,6 +216,7 @@ def test_copied_packages_and_committed_output_are_not_built() -> None:
     files |= inside("client", VITE | {"dist/index.html": ""})
     assert (manifest(files).also_install, manifest(files).build, manifest(files).root) == ((), "", "client/dist")
     assert "client/dist is in the source" in warnings(files)
+    assert manifest(files | {"client/.gitignore": "/dist/\n"}).also_install == ("client/package.json",)
 
 
 def test_a_terminal_is_asked_for_the_entry_point(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,7 +27,6 @@ from scheduler.builds.workspace import read_source_file
 
 RECORD = "record.json"
 CHUNK_BYTES = 1 << 20
-SCRIPTS_MAX = 40
 
 LATE_SCRIPTS = ("postinstall", "prepare")
 """The project's scripts that run after the dependencies are installed, and can therefore run as a separate step."""
@@ -52,11 +51,17 @@ _INPUT = re.compile(
 )
 _LOCAL_DIRECTORY = re.compile(r'": "(file:|link:|portal:|exec:|\.{1,2}/)(?![^"]*\.(tgz|tar|tar\.gz)")|"injected": true')
 _SCRIPTS_OFF = re.compile(r"ignore[-_]?scripts", re.IGNORECASE)
-_READS_PROJECT = re.compile(r"INIT_CWD|npm_config_local_prefix|PROJECT_CWD")
 _DEPENDENCY = re.compile(r"(^|/)node_modules/(?P<name>(@[^/]+/)?[^/]+)/package\.json$")
+_BUILDS_ITSELF = re.compile(
+    r"(node-gyp|node-gyp-build[\w-]*|node-pre-gyp|prebuild-install|napi-postinstall)( [\w =-]*)?"
+)
 
-KNOWN_READERS = ("prisma", "@prisma/client", "@prisma/engines", "puppeteer")
-"""Their install scripts read only files of the project that `_INPUT` matches."""
+SELF_CONTAINED = frozenset((
+    "@parcel/watcher", "@prisma/client", "@prisma/engines", "@scarf/scarf", "@sentry/cli", "@swc/core",
+    "@tailwindcss/oxide", "@nestjs/core", "core-js", "core-js-pure", "es5-ext", "esbuild", "prisma", "protobufjs",
+    "puppeteer", "sharp", "workerd",
+))  # fmt: skip
+"""Common packages whose install scripts need no files of the project besides those that `_INPUT` matches."""
 
 Listing = dict[str, tuple[int, int, int]]
 """The mode, size and modification time of each path. A directory has only its type."""
@@ -148,8 +153,8 @@ def save(builds: AppBuilds, source: Path, reuse: Reuse, builder: int | None) -> 
     size = sum(facts[1] for name, facts in after.items() if name not in reuse.before)
     if size > CACHE_BYTES_MAX:
         return f"they take more than {CACHE_BYTES_MAX >> 30} GiB"
-    if reader := _reader_of_project(source, after):
-        return f"the install script of {reader} reads the project"
+    if reader := _possible_reader(source, after):
+        return f"the install script of {reader} may read the project"
     seal(source, builder)  # removes what the daemon must not read, such as pipes and links to others' files
     files = builds.modules / "files"
     builds.modules.mkdir(mode=0o700)
@@ -168,27 +173,21 @@ def save(builds: AppBuilds, source: Path, reuse: Reuse, builder: int | None) -> 
     return ""
 
 
-def _reader_of_project(source: Path, installed: Listing) -> str:
-    """Return a dependency whose install script looks for the project, so that its result may depend on any file."""
+def _possible_reader(source: Path, installed: Listing) -> str:
+    """Return a dependency whose install script may read any file of the project, or ""."""
     for path in installed:
-        if (found := _DEPENDENCY.search(path)) is None or found["name"] in KNOWN_READERS:
+        found = _DEPENDENCY.search(path)
+        if found is None or found["name"] in SELF_CONTAINED:
             continue
-        package = _start_of(source, path)
-        commands = " ".join(re.findall(r'"(?:pre|post)?install"\s*:\s*"((?:[^"\\]|\\.)*)"', package))
-        names = [name + suffix for name in re.findall(r"[\w./-]+", commands) for suffix in ("", ".js")]
-        scripts = [_start_of(source, f"{path.removesuffix('package.json')}{name}") for name in names[:SCRIPTS_MAX]]
-        if "../.." in commands or any(map(_READS_PROJECT.search, (commands, *scripts))):
-            return found["name"]
+        try:
+            package = json.loads(read_source_file(source, path) or "")
+        except (ValueError, RecursionError):
+            continue  # a test's fixture, whose scripts no package manager can have run
+        scripts = table(package, "scripts") if isinstance(package, dict) else {}
+        for script in filter(None, map(scripts.get, ("preinstall", "install", "postinstall"))):
+            if not all(_BUILDS_ITSELF.fullmatch(command.strip()) for command in re.split(r"&&|\|\|", str(script))):
+                return found["name"]
     return ""
-
-
-def _start_of(source: Path, name: str) -> str:
-    """Read the start of a file that an install has created; "" for anything but a file of the source."""
-    path = Path(os.path.realpath(source / name))
-    if not path.is_relative_to(source.resolve()) or not os.path.isfile(path):  # noqa: PTH113 (the name may be too long)
-        return ""
-    with path.open("rb") as file:
-        return file.read(CHUNK_BYTES).decode(errors="replace")
 
 
 def restore(builds: AppBuilds, source: Path, reuse: Reuse, builder: int | None) -> bool:

@@ -68,7 +68,7 @@ def _scratch(checkouts: Path) -> Path:
 
 def read_schema(source: Path) -> dict[str, str]:
     """Return the file of each definition in a source's schema. A definition has no comments and no layout. Blocks."""
-    definitions = {}
+    definitions: dict[str, str] = {}
     for folder, folders, files in os.walk(source):
         folders[:] = sorted(name for name in folders if name != "node_modules")
         for path in (Path(folder, name) for name in sorted(files)):

@@ -160,10 +160,18 @@ def test_an_install_that_writes_code_is_not_saved(saved: AppBuilds, name: str, r
     assert not saved.modules.exists()
 
 
-@pytest.mark.parametrize(("code", "is_saved"), [("copy(process.env.INIT_CWD + '/theme.json')", False), ("get()", True)])
-def test_an_install_is_not_saved_if_a_dependency_reads_the_project(saved: AppBuilds, code: str, is_saved: bool) -> None:
+@pytest.mark.parametrize(
+    ("name", "script", "is_saved"),
+    [
+        ("@a/b", "node setup", False),
+        ("native", "node-gyp rebuild && cp ../../theme.json .", False),
+        ("native", "prebuild-install || node-gyp rebuild --release", True),
+        ("esbuild", "node install.js", True),
+    ],
+)
+def test_an_install_is_not_saved_if_a_dependency_may_read_the_project(saved: AppBuilds, name, script, is_saved) -> None:
     source = write(saved.source("b"), WORKSPACE)
     reuse = plan(source)
-    write(source / "node_modules/@a/b", {"package.json": {"scripts": {"postinstall": "node setup"}}, "setup.js": code})
+    write(source / "node_modules" / name, {"package.json": {"scripts": {"postinstall": script}}})
     reason = node_cache.save(saved, source, reuse, None)
-    assert reason == ("" if is_saved else "the install script of @a/b reads the project")
+    assert reason == ("" if is_saved else f"the install script of {name} may read the project")

@@ -10,7 +10,7 @@ const READ_AHEAD = 32;
 const FILE_COST_BYTES = 32 * 1024;
 const PROGRAM_STARTS = ["#!", "\x7fELF"];
 const POINTER_BYTES_MAX = 1024;
-/** Source: docs/spec.md of Git LFS. */
+/** Source: the Git LFS specification. */
 const POINTER = /^version https:\/\/(git-lfs|hawser)\.github\.com\/spec\/v1\r?\n(ext-.*\n)*oid sha256:[0-9a-f]{64}/;
 const UNNEEDED = "If the app does not need it, list it in .freecloudignore, or in .dockerignore for a container.";
 

@@ -12,10 +12,10 @@ from freecloud._shared.git_repository import configuration, repository_around, s
 from freecloud.errors import UsageError
 
 POINTER_BYTES_MAX = 1024
-EMPTY_SUBMODULE = "source.submodule"
+EMPTY_SUBMODULE = "git.submodule"
 
 _POINTER = re.compile(rb"version https://(git-lfs|hawser)\.github\.com/spec/v1\r?\n(ext-.*\n)*oid sha256:[0-9a-f]{64}")
-"""Source: docs/spec.md of Git LFS."""
+"""Source: the Git LFS specification."""
 
 
 def check_content(entries: Iterable[tuple[Path, Path]], ignore_file: str) -> None:
@@ -36,7 +36,7 @@ def check_content(entries: Iterable[tuple[Path, Path]], ignore_file: str) -> Non
         elif real.stat().st_size < POINTER_BYTES_MAX and _POINTER.match(real.read_bytes()):
             hint = f"run `git lfs pull` in a clone, and deploy that; {unneeded}"
             why = "it is a pointer of Git LFS, and not the file itself"
-            raise UsageError(f"cannot deploy {shown}", why=why, hint=hint, code="source.lfs")
+            raise UsageError(f"cannot deploy {shown}", why=why, hint=hint, code="git.lfs")
 
 
 def _is_submodule(folder: Path, tracked: dict[Path, set[bytes]]) -> bool:

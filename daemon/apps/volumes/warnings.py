@@ -188,8 +188,11 @@ def _unused_notices(view: ClusterView, manifest: Manifest) -> list[str]:
         [name for name in named if record.volume(name) is None],
         {*named}.union(*borrowers_of(view, app).values()),
     )
+    successors = {source.name: spec.name for spec in manifest.volumes if spec.name in new for source in spec.sources}
     for old in (volume.name for volume in record.volumes if volume.name not in used):
-        if new and (old in before or app not in view.apps):
+        if old in successors:
+            notices.append(f"the new volume {successors[old]} starts with the files of the volume {old}")
+        elif new and (old in before or app not in view.apps):
             notices.append(
                 f"the volume {old} is no longer used, and the new volume {new[0]} does not get its data; to rename it, "
                 f"run `freecloud volumes export {app}/{old} -o - | freecloud volumes import {app}/{new[0]} -`"

@@ -30,6 +30,7 @@ from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.events.volume_events import volume_event
 from gossip.members import MemberState
 from mesh.errors import FailedError, FreecloudError
+from scheduler.manifest.found_volumes import inherit_volumes
 from scheduler.service import parse_manifest
 from tests.unit.scheduler.cluster import Cluster, Machine, member
 
@@ -257,7 +258,9 @@ def test_a_release_that_leaves_its_volume_behind_gets_a_notice(mesh):
 
     assert notices() == notices("{data: data, more: more}") == ""
     assert "freecloud volumes rm notes/data" in notices("{}")
-    assert "export notes/data -o - | freecloud volumes import notes/db -" in notices("{db: data}")
+    assert "export notes/data -o - | freecloud volumes import notes/db -" in notices("{db: other}")
+    renamed = inherit_volumes(manifest("{db: data}"), manifest())
+    assert release_notices(mesh.view(), renamed) == ["the new volume db starts with the files of the volume data"]
     assert "n1, which lacks the required label disk=ssd" in notices("{data: data}", "constraints: {disk: ssd}")
     mesh.deploy(manifest("{}"))
     mesh.settle()

@@ -42,6 +42,12 @@ def test_a_database_outlasts_a_stop_a_setting_and_a_deploy_that_hides_its_path(n
     assert "keep data/" not in run(node, "deploy", folder)
     assert ask(node, "notes", "/notes") == [1, 2]
 
+    # A release that ships a file into the volume's folder must see both that file and the database.
+    source = SOURCE.replace('"node": lambda: os.environ["FREECLOUD_NODE"]', '"word": lambda: open("data/word").read()')
+    write(folder, {"notes.py": source, "data/word": "shipped"})
+    assert "the release has files in data/" in run(node, "deploy", folder)
+    assert (ask(node, "notes", "/word"), ask(node, "notes", "/notes")) == ("shipped", [1, 2])
+
 
 def test_an_uploaded_bundle_gets_its_volume_or_is_refused_until_the_owner_chooses(node: Daemon) -> None:
     content = io.BytesIO()

@@ -49,6 +49,7 @@ export function commandsOf(project: Project, draft: Draft, review: Review, secre
     ...(file ? [] : sourceFlags(draft, review)),
     ...(!file && draft.process ? ["--process", draft.process] : []),
     ...(needsName && !isSaved ? ["--name", review.name] : []),
+    ...(review.pull ? ["--pull"] : []),
     ...[...envFiles].flatMap((path) => ["--env-file", path]),
   ];
   return [

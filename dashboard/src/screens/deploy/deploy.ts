@@ -113,9 +113,10 @@ async function storeSecrets(review: Review, secrets: Secrets): Promise<void> {
 /** Follow the deploy's own stream. Return false if the node was lost before the outcome. */
 async function followStream(review: Review, bundle: string | undefined, progress: Progress, signal: AbortSignal) {
   const lostNode = useConnection.getState().node ?? "the node";
+  const fields = review.pull ? { ...review.claim, pull: true } : review.claim;
   try {
     await atThisNode(signal, async (either) => {
-      for await (const line of node.deploy(review.manifest, bundle, either, review.unedited, review.claim))
+      for await (const line of node.deploy(review.manifest, bundle, either, review.unedited, fields))
         progress.update(withLine(progress.run, line));
     });
   } catch (error) {

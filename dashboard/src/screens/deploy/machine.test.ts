@@ -32,6 +32,12 @@ describe("the wizard", () => {
     expect(after(planned, { type: "back", step: "settings" })).toMatchObject({ step: "settings", review: undefined });
   });
 
+  test("pulls only for the review in which that was chosen", () => {
+    const chosen = after(planned, { type: "pull", pull: true });
+    expect(after(chosen, { type: "started" }).review?.pull).toBe(true);
+    expect(after(chosen, { type: "planned", draft, review }).review?.pull).toBeUndefined();
+  });
+
   test("starts only when each risk is accepted, and asks again after a new review", () => {
     const risky: WizardEvent = { type: "planned", draft, review: { ...review, risks: [{ label: "R", reason: "" }] } };
     const accept: WizardEvent = { type: "accepted", label: "R", isAccepted: true };

@@ -70,6 +70,8 @@ export interface Review {
   /** The manifest before the user's edits. The node stores the differences, so that later deploys keep them. */
   unedited?: string;
   claim?: Claim;
+  /** Take the image that the tag names now, although the app has volumes. */
+  pull?: boolean;
   selection: Selection;
   plan: Plan;
   existing: App | undefined;
@@ -115,6 +117,7 @@ export type WizardEvent =
   | { type: "secrets"; change: SecretsChange }
   | { type: "planned"; draft: Draft; review: Review }
   | { type: "accepted"; label: string; isAccepted: boolean }
+  | { type: "pull"; pull: boolean }
   | { type: "started" }
   | { type: "progress"; run: Run }
   | { type: "secrets-stored" }
@@ -196,6 +199,8 @@ export function reduce(state: Wizard, event: WizardEvent): Wizard {
       return { ...idle, secrets: changeSecrets(state.secrets, event.change, state.checked?.missing ?? []) };
     case "planned":
       return { ...idle, step: "review", draft: event.draft, review: event.review, accepted: [], run: undefined };
+    case "pull":
+      return state.review ? { ...state, review: { ...state.review, pull: event.pull } } : state;
     case "accepted": {
       const others = state.accepted.filter((label) => label !== event.label);
       return { ...state, accepted: event.isAccepted ? [...others, event.label] : others };

@@ -16,6 +16,8 @@ interface ShownSource {
   secrets: Record<string, string>;
 }
 
+type DeployFields = Claim & { pull?: boolean };
+
 export const node = {
   detect: (body: DetectRequest) => call(api.POST("/v1/apps/detect", { body })),
   check: (manifest: string, claim?: Claim) => call(api.POST("/v1/apps/check", { body: { manifest, ...claim } })),
@@ -46,8 +48,8 @@ export const node = {
   upload: (archive: Blob, onProgress: (bytes: number) => void, signal: AbortSignal) =>
     upload<Bundle>("POST", "/v1/bundles", archive, { onProgress, signal }),
 
-  deploy(manifest: string, bundle: string | undefined, signal: AbortSignal, unedited?: string, claim?: Claim) {
-    const body = { manifest, bundle, unedited_manifest: unedited, ...claim };
+  deploy(manifest: string, bundle: string | undefined, signal: AbortSignal, unedited?: string, more?: DeployFields) {
+    const body = { manifest, bundle, unedited_manifest: unedited, ...more };
     return withConsent((consent) =>
       lines<DeployLine>(api.POST("/v1/apps", { body: { ...body, ...consent }, parseAs: "stream", signal })),
     );

@@ -47,6 +47,14 @@ export function ReviewStep({ project, draft, review }: { project: Project; draft
           <Names title="Secrets to store for the mesh" names={secrets.shared} />
           <Names title={`Secrets to store for ${name}`} names={secrets.own} />
           <Names title="Secrets that stay" names={secrets.kept} />
+          {existing?.container?.image && existing.volumes && (
+            <Checkbox
+              label="Pull a newer image"
+              hint="Otherwise an app with volumes keeps its image, even if the tag has moved."
+              checked={!!review.pull}
+              onChange={(event) => dispatch({ type: "pull", pull: event.target.checked })}
+            />
+          )}
         </CardContent>
       </Card>
       <KeptData plan={review.plan} />

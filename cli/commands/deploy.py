@@ -239,13 +239,12 @@ def _prepare_app(
     request = DeployRequest(client, chosen, given, text, checked, output)
     if archives and given.path is not None:
         _check_archives(options, given.path, request, archives)
-    if not options.plan:
-        offer_kept_data(options, client, request.app)
     request.check(None if options.plan or options.json else questions.ask)
     if options.plan:
         _plan(options, request)
         return None
     request.validate()
+    offer_kept_data(options, client, request.app)
     return request.upload(_upload_images(options, client, request, archives))
 
 

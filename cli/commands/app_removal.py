@@ -22,6 +22,9 @@ DESCRIPTION = (
     "its access keys. Its data stays, and with it its secrets and stored settings, until `freecloud apps purge`"
 )
 
+REMOVAL_S = 3600.0
+"""The node may first copy the files that the app has written into a volume."""
+
 IN_EFFECTS = ("volume", "postgres", "tables", "bucket", "server")
 
 
@@ -46,7 +49,9 @@ def run(options: argparse.Namespace) -> int:
         for line in _all_lines(client.get(f"{path}/removal")):
             output.note(line)
         confirmation.require(f"Remove {options.app}?")
-    answer: AppRemoved = client.get(f"{path}/removal") if options.dry_run else client.delete(path)
+    answer: AppRemoved = (
+        client.get(f"{path}/removal") if options.dry_run else client.call("DELETE", path, timeout=REMOVAL_S)
+    )
     if options.json:
         output.result(answer)
     else:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from cli import confirmation, output
 from cli.app_states import app_state, state_name
 from cli.commands.app_ports import print_published_by_app
-from cli.commands.app_removal import purge_advice, removal_lines
+from cli.commands.app_removal import REMOVAL_S, purge_advice, removal_lines
 from cli.commands.app_urls import usable_urls
 from cli.options import about, add_line_count, client_of, verb, verbs
 from daemon.client import segment
@@ -18,7 +18,6 @@ from daemon.client import segment
 if TYPE_CHECKING:
     from daemon.documents.projects import Project, ProjectLogLine, ProjectRemoved, Projects, ProjectService
 
-REMOVAL_S = 300.0
 SWITCHES = {
     "stop": "stop all services until `projects start`, also through a reboot",
     "start": "start all services, each after those that it depends on",

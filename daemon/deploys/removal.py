@@ -29,15 +29,13 @@ from scheduler.shared_databases import check_removable, databases_in_use
 
 async def remove_app(services: AppComponents, name: str) -> AppRemoved:
     """Remove an app with its processes, and revoke its credentials. Its secrets and settings stay with its data."""
+    (removed,) = await prepare_removals(services, [name])
     deadline = change_deadline(services)
-    await services.ledger.read_barrier(deadline=deadline)
-    (removed,) = await describe_removals(services, [name])
     await _end_automatic_deploys(services, name, deadline)
     for process in process_apps(services.ledger.state, name):
         await remove_app(services, process)
         deadline = change_deadline(services)
         await services.ledger.read_barrier(deadline=deadline)
-    await services.volumes.written.keep_if_possible(name)
     await _keep_record(services, name)
     deadline = change_deadline(services)
     await _forget_project(services, name, deadline)
@@ -54,6 +52,17 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
             await remove_app_secrets(services.ledger, name, deadline=deadline)
     removed["done"] = True
     return removed
+
+
+async def prepare_removals(services: AppComponents, names: Sequence[str]) -> list[AppRemoved]:
+    """Give volumes to the data that these apps have written elsewhere, and then describe their removal."""
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    previews = [describe_removal(services, name, along_with=names) for name in names]  # a refusal changes nothing
+    for preview in previews:
+        for app in (preview["name"], *preview["effects"].get("processes", ())):
+            await services.volumes.written.keep_if_possible(app)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    return await describe_removals(services, names)
 
 
 async def _keep_record(services: AppComponents, name: str) -> None:

@@ -148,6 +148,16 @@ def test_a_terminal_asks_before_the_removal_the_reuse_and_the_purge(node, tmp_pa
     assert (seen(node, "diary")["KEY"], seen(node, "diary")["notes"]) == (key, "kept")
 
 
+def test_data_that_the_node_finds_at_the_removal_keeps_the_keys_too(node, tmp_path):
+    source = write_app(tmp_path, "stray")
+    run(node, "deploy", source)
+    key = seen(node, "stray")["KEY"]
+    run(node, "apps", "exec", "stray", "--", "sh", "-c", "mkdir data && printf kept > data/notes")
+    assert "kept the secret KEY" in run(node, "apps", "remove", "stray").out
+    deploy_again(node, "stray", source)
+    assert (seen(node, "stray")["KEY"], seen(node, "stray")["notes"]) == (key, "kept")
+
+
 def test_a_program_from_the_catalog_gets_its_answers_and_its_password_back(node, tmp_path):
     folder = write_entry(tmp_path / "entry", questions="  - {name: API_KEY, type: secret}")
     install = ("catalog", "install", "--from", folder)

@@ -17,7 +17,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.projects.records import read_record
 from daemon.deploys.projects.switching import Action
-from daemon.deploys.removal import describe_removals, remove_app
+from daemon.deploys.removal import describe_removals, prepare_removals, remove_app
 from daemon.deploys.views.apps import app_summary
 from daemon.deploys.views.published import published_ports
 from daemon.deploys.views.replica_remarks import has_completed
@@ -142,7 +142,8 @@ async def remove_project(call: Call) -> ProjectRemoved:
     services, name, began = call.services, call.path("name"), trio.current_time()
 
     async def remove() -> ProjectRemoved:
-        previews = (await preview_removal(call))["apps"]
+        await services.ledger.read_barrier(deadline=change_deadline(services))
+        previews = await prepare_removals(services, removal_order(members_of(services.ledger.state, name)))
         for preview in previews:  # they describe the project as a whole, unlike the result of each removal
             await remove_app(services, preview["name"])
             preview["done"] = True

@@ -174,7 +174,8 @@ class AsyncApps:
 
     async def remove(self, name: str) -> AppRemoved:
         """Remove an app. Its data stays, with its secrets and stored settings, until `purge`."""
-        return cast("AppRemoved", await self._session.call(Request("DELETE", route("/v1/apps/{}", name))))
+        request = Request("DELETE", route("/v1/apps/{}", name), timeout=OPERATION_S)
+        return cast("AppRemoved", await self._session.call(request))
 
     async def removed(self) -> builtins.list[KeptApp]:
         """List the removed apps that still hold data."""

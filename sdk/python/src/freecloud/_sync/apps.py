@@ -175,7 +175,8 @@ class Apps:
 
     def remove(self, name: str) -> AppRemoved:
         """Remove an app. Its data stays, with its secrets and stored settings, until `purge`."""
-        return cast("AppRemoved", self._session.call(Request("DELETE", route("/v1/apps/{}", name))))
+        request = Request("DELETE", route("/v1/apps/{}", name), timeout=OPERATION_S)
+        return cast("AppRemoved", self._session.call(request))
 
     def removed(self) -> builtins.list[KeptApp]:
         """List the removed apps that still hold data."""

@@ -186,8 +186,10 @@ async def test_a_record_waits_for_an_absent_node_and_for_the_end_of_a_restore(sh
     await shop.deploy(KEY="secret")
     await remove(shop, nodes=tuple(shop.state.active_members())[:1])
     assert await names_after_two_looks(shop) == ["shop"]
-    node.state, node.record = "alive", SimpleNamespace(replicas=[SimpleNamespace(app="shop")])
-    assert await names_after_two_looks(shop) == ["shop"]
+    node.state, left = "alive", [SimpleNamespace(app="shop")]
+    for replicas, folders in ((left, []), ([], left)):
+        node.record = SimpleNamespace(replicas=replicas, kept_folders=folders)
+        assert await names_after_two_looks(shop) == ["shop"]
     node.record = None
     set_secrets(shop.state, MARKER)
     assert await names_after_two_looks(shop) == ["shop"]

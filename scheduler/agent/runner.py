@@ -134,16 +134,15 @@ class Runner:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger, url_of, reported)
-        self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
+        self._init_state(config, source)
         self._ledger, self._folders, self._on_change = ledger, folders, on_change
-        self._init_state()
-        builds = packages, saved_builds, config.build_name_key, locks
+        builds = packages, saved_builds, config.build_name_key, locks, ledger is not None
         self._around = ReplicaContext(
             runtime=runtime,
             sandbox=sandbox,
             folders=folders,
             bundles=bundles,
-            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, *builds, ledger is not None),
+            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, *builds),
             open_secrets=open_secrets,
             retry_facts=source.retry_facts,
             entitled=self._entitled,
@@ -171,7 +170,8 @@ class Runner:
         self._checks = data_checks.DataChecks(self._around, self.replicas)
         self._early = EarlyBuilds(self._around, source.plan_for)
 
-    def _init_state(self) -> None:
+    def _init_state(self, config: RunnerConfig, source: AssignmentSource) -> None:
+        self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
         self._entitlement = ExclusiveLease()
         self._between_ticks = Sleep(allow_slack=True)
         self._replicas: dict[str, Replica] = {}

@@ -646,6 +646,9 @@ class Replica:
             forget_sockets(self._folder.run)
         if self._around.volumes is not None and self.plan.container is None and self.has_files:
             self.plan = replace(self.plan, volumes=await self._around.volumes().keep_ended(self.plan, self._folder))
+            if self._record is not None and self._record.plan != self.plan:  # a later daemon must know the volumes too
+                record = replace(self._record, plan=self.plan)
+                await trio.to_thread.run_sync(replica_files.write_record, self._folder, record)
         await self._around.kept().put(self._folder, self.plan, has_run=self.has_files)
 
     async def _drain(self, run: Run, grace_s: float) -> None:

@@ -331,7 +331,7 @@ class App(AppSummary):
     bucket: str | None  # Bucket that it has an access key for; null if none
     sites: list[Site]  # Its sites at providers
     published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
-    volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has none
+    volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has neither those nor set-aside folders
     discards_files: NotRequired[bool]  # Present if it has `volumes: {}`, so that the files that it writes may go
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: list[Setting]  # Settings of the current release, with defaults

@@ -65,6 +65,7 @@ def test_a_container_keeps_its_layer_until_a_new_release_sets_it_aside(mesh, tmp
     deployed(node, tmp_path, "board", files={"www/old": "of the next image"})
     assert wait_set_aside(node)["name"] == "replica-3"
     assert node.get("board", "/note")[0] == 404
+    assert node.client.get("/v1/apps/board")["volumes"] == []  # the dashboard then shows its Volumes tab
     assert exported(node, "board", tmp_path / "board-files.tar") == {"www/note": (b"kept\n", 77)}
     assert "volume.set-aside" in run(node, "events").out
     assert not [each for each in node.status()["warnings"] if "board" in each]

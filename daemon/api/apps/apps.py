@@ -74,10 +74,9 @@ async def show_app(call: Call) -> AppDocument:
     app = app_document(call.services, call.path("name"))
     app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
     app["removed_settings"] = removed_settings(call.services.ledger.state, app["name"])
-    if (
-        app["name"] in call.services.ledger.state.volumes.apps
-        or call.services.scheduler.manifest_of(app["name"]).volume_app
-    ):
+    volumes = call.services.ledger.state.volumes
+    has_set_aside = any(each.is_kept and each.app == app["name"] for each in volumes.leftovers)
+    if has_set_aside or app["name"] in volumes.apps or call.services.scheduler.manifest_of(app["name"]).volume_app:
         app["volumes"] = volumes_document(call.services, app["name"])["volumes"]
     if FOLLOW + app["name"] in call.services.ledger.state.secrets:
         from daemon.api.git.follows import follow_document

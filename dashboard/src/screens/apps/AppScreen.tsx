@@ -49,7 +49,7 @@ const TABS: Tab[] = [
   { path: "releases", label: "Releases", Content: ReleasesTab },
   { path: "variables", label: "Variables", Content: VariablesTab },
   { path: "terminal", label: "Terminal", Content: TerminalTab },
-  { path: "volumes", label: "Volumes", Content: VolumesTab, isFor: (app) => !!app.volumes?.length },
+  { path: "volumes", label: "Volumes", Content: VolumesTab, isFor: (app) => app.volumes !== undefined },
   { path: "network", label: "Network", Content: NetworkTab, isFor: hasNetwork },
   { path: "domains", label: "Domains", Content: DomainsTab, isFor: (app) => app.kind !== "service" },
   { path: "settings", label: "Settings", Content: SettingsTab },

@@ -50,6 +50,17 @@ it("shows a volume's node, use and last snapshot", () => {
   expect(textOf(listing(unused))).toContain("Used256 MiBSavedNeverSnapshotsNot scheduled");
 });
 
+it("shows the files of an ended replica, with the command that saves them", () => {
+  const folder = { app: "notes", name: "replica-3", id: "ab", node: "n1", node_up: true, since: EARLIER };
+  const text = textOf({
+    volumes: [],
+    set_aside: [{ ...folder, expires_at: EARLIER, size_bytes: 2 << 20 }],
+    operations: [],
+  });
+  expect(text).toContain("n1 keeps 2 MiB that replica-3 wrote outside volumes");
+  expect(text).toContain("freecloud volumes export notes/replica-3 --set-aside ab");
+});
+
 it("explains why a volume cannot be used", () => {
   const down = listing({ state: "node-down", node_up: false, detail: "n1 is down" });
   expect(textOf(down)).toMatch(/waits for n1freecloud volumes recover notes.*Node downn1 is down/);

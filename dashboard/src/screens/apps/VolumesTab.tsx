@@ -17,7 +17,7 @@ import { command } from "@/lib/command";
 import { formatBytes, formatDuration } from "@/lib/format";
 import { NodeLink } from "@/screens/apps/parts";
 import { RestoreDialog, SnapshotDialog } from "@/screens/apps/VolumeDialogs";
-import type { App, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
+import type { App, SetAsideFolder, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
 const REFRESH_MS = 2000;
 const NEARLY_FULL_PERCENT = 90;
@@ -84,7 +84,9 @@ export function VolumesTab({ app: { name, volumes } }: { app: App }) {
         {({ listed, snapshots }) => (
           <>
             <VolumesCard listed={listed} />
-            <SnapshotsCard snapshots={snapshots} blockedBy={whyBlocked(listed)} onOpen={setDialog} />
+            {listed.volumes.length > 0 && (
+              <SnapshotsCard snapshots={snapshots} blockedBy={whyBlocked(listed)} onOpen={setDialog} />
+            )}
           </>
         )}
       </Loadable>
@@ -130,14 +132,32 @@ export function VolumesCard({ listed }: { listed: Volumes }) {
             <VolumeItem key={volume.name} volume={volume} />
           ))}
         </ul>
-        {listed.set_aside.map(({ name, id, node, since }) => (
-          <p key={`${name}/${id}`} className="border-t px-4 py-3 text-[13px] wrap-anywhere text-muted-foreground">
-            {node} keeps a former folder of {name}, set aside <Time at={since} />. It may hold writes that no snapshot
-            has; <Code>freecloud volumes export</Code> can download it.
-          </p>
+        {listed.set_aside.map((folder) => (
+          <SetAsideItem key={`${folder.name}/${folder.id}`} folder={folder} />
         ))}
       </Card>
     </>
+  );
+}
+
+function SetAsideItem({ folder }: { folder: SetAsideFolder }) {
+  const { app, name, id, node, since, expires_at, size_bytes } = folder;
+  const commandFor = (verb: string) => command("volumes", verb, `${app}/${name}`, "--set-aside", id);
+  return (
+    <p className="border-t px-4 py-3 text-[13px] wrap-anywhere text-muted-foreground">
+      {expires_at === null ? (
+        <>
+          {node} keeps a former folder of {name}, set aside <Time at={since} />. It may hold writes that no snapshot
+          has.
+        </>
+      ) : (
+        <>
+          {node} keeps {formatBytes(size_bytes ?? 0)} that {name} wrote outside volumes, set aside <Time at={since} />.
+          They are deleted <Time at={expires_at} />.
+        </>
+      )}{" "}
+      Download with <Code>{commandFor("export")}</Code>, or delete with <Code>{commandFor("rm")}</Code>.
+    </p>
   );
 }
 

@@ -558,12 +558,16 @@ class Replica:
         is_complete = self._completes(run.facts.exit, was_healthy=healthy_s is not None)
         if isinstance(why[0], str) or self._is_yielding or is_complete:
             return Cause(str(why[0])), healthy_s
+        return await self._diagnose(why[0], was_healthy=healthy_s is not None, could_follow=could_follow), healthy_s
+
+    async def _diagnose(self, ended: RunExit, *, was_healthy: bool, could_follow: bool) -> Cause:
+        """Explain why a run exited by itself, and put the explanation into its log."""
         cause = await trio.to_thread.run_sync(
-            evidence.diagnose_exit, self.plan, why[0], self._log, self._folder.work, healthy_s is not None, could_follow
+            evidence.diagnose_exit, self.plan, ended, self._log, self._folder.work, was_healthy, could_follow
         )
-        if cause.explained and not why[0].out_of_memory:  # the shim logs that one
+        if cause.explained and not ended.out_of_memory:  # the shim logs that one
             await self._note(cause.text)
-        return cause, healthy_s
+        return cause
 
     def _discovery(self, run: Run, owner: int | None) -> Discovery | None:
         missed = self._around.kept_ports.missed(self.plan, self._port)

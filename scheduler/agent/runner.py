@@ -165,8 +165,12 @@ class Runner:
             images=images,
             current_plan=self._current_plan,
         )
-        self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
-        self._kept = KeptFolders(config.node_id, self._around, source, ledger, self._newcomers, on_change)
+        self._init_helpers()
+
+    def _init_helpers(self) -> None:
+        ledger, source = self._ledger, self._source
+        self._runs = None if ledger is None else OneOffRunner(self._me, ledger, self._around, source.plan_for)
+        self._kept = KeptFolders(self._me, self._around, source, ledger, self._newcomers, self._on_change)
         self._checks = data_checks.DataChecks(self._around, self.replicas)
         self._early = EarlyBuilds(self._around, source.plan_for)
 

@@ -167,7 +167,7 @@ async def test_open_requests_delay_the_signal_up_to_the_limit(tmp_path: Path, re
 
     run, plan = TimedRun(), planned(Manifest("web", "serve"))
     around = Mock(folders=folders_under(tmp_path), runtime=AsyncMock(), wait_idle=wait_idle, kept=AsyncMock)
-    around.runtime.adopt = run.adopt
+    around.runtime.adopt, around.volumes = run.adopt, None
     replica = Replica(plan, around, record=ReplicaRecord(plan, "run", 8000, 0), on_change=lambda: None)
     replica.retire("replaced", leave_s=0, drain_s=90)
     await replica.run()

@@ -224,8 +224,9 @@ class Replica:
         if (run := self._run) is None:
             self._waiting.cancel()
             return
-        await self.yield_volumes()
-        await run.stop(self.plan.stop.grace_s)
+        with trio.CancelScope(shield=True):  # it takes no requests from here on, so it must stop
+            await self.yield_volumes()
+            await run.stop(self.plan.stop.grace_s)
 
     def retire(self, reason: str, *, leave_s: float = LEAVE_S, drain_s: float = DRAIN_S) -> None:
         """Stop it gracefully and give up its folder; `run` then returns. A further call can only shorten the drain.

@@ -141,3 +141,18 @@ def test_a_drain_takes_the_data_along(tmp_path: Path) -> None:
         app.must("nodes", "drain", before["node"], "--wait")
         assert {each["node"] for each in app.node.client.get("/v1/volumes")["volumes"]}.isdisjoint([before["node"]])
         assert (app.ask("rows", "app.db"), app.ask("get", "pictures/cat.png")) == (["row"], "cat")
+
+
+@pytest.mark.nightly
+def test_a_backup_has_the_data_that_the_app_has_just_written(tmp_path: Path) -> None:
+    require_restic()
+    with scratch() as folder, cluster(folder) as mesh:
+        app = Scribe(mesh.start(1)[0], tmp_path, "fresh")
+        app.deploy()
+        app.ask("put", "pictures/cat.png", "cat")
+        (passphrase := tmp_path / "passphrase").write_text("correct horse battery staple")
+        app.must("backup", "create", archive := tmp_path / "backup.fcb", "--passphrase-file", passphrase)
+        (volume,) = app.volumes()
+        words = ("--volume", f"fresh/{volume}", "-o", tmp_path / "out", "--passphrase-file", passphrase)
+        app.must("backup", "extract", archive, *words)
+        assert (tmp_path / "out/cat.png").read_text() == "cat"

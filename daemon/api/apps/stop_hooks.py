@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-import trio
-
 from consensus.ledger.records import Member, ReleaseState
 from daemon.api.services import NodeHooks, Services
 from daemon.backup.command_lock import is_command_running
@@ -84,9 +82,7 @@ def _check_jobs(services: Services, report: StopReport) -> None:
 
 async def _keep_own_data(services: Services) -> None:
     """Give volumes to the data of this node's replicas, so that a drain does not start them empty elsewhere."""
-    async with trio.open_nursery() as nursery:
-        for app in {replica.plan.app for replica in services.runner.replicas()}:
-            nursery.start_soon(services.volumes.written.keep_if_possible, app)
+    await services.volumes.written.keep_all(replica.plan.app for replica in services.runner.replicas())
 
 
 async def _keep_data_on(services: Services, member: Member) -> list[str]:

@@ -9,6 +9,8 @@ import json
 from contextlib import aclosing
 from importlib import import_module
 
+import trio
+
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
@@ -28,6 +30,8 @@ from mesh.errors import RefusedError, UpgradeNeeded
 from mesh.levels import MINIMUM_LEVEL
 
 FETCH_S = 600.0
+WRITTEN_DATA_S = 120.0
+"""For the data that apps have written outside their volumes to get one. The command waits 180 s for a record."""
 
 RECORD = schema(("kind", "fields"), kind="string", fields="string")
 BEGIN = schema(("archive_id",), archive_id="string", finished="string")
@@ -58,6 +62,9 @@ def backup_context(services: Services) -> BackupContext:
 
 async def read_state(call: Call) -> Lines[BackupRecord]:
     require_local(call)
+    if call.query("section") == "settings":  # the first one of a backup
+        with trio.move_on_after(WRITTEN_DATA_S):
+            await call.services.volumes.written.keep_all(call.services.ledger.state.apps)
     records = await read_section(backup_context(call.services), call.query("section"))
     _check_command(call.services.ledger.state, int(call.query("level", "0")))
 

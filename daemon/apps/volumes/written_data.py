@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -31,6 +31,7 @@ LOOK_EVERY_S = 60.0
 LOOK_SHARE_MAX = 0.001
 """Of one core. The regular look is rarer on a node with large folders."""
 
+APPS_AT_ONCE = 4
 ANSWER_S = 10.0
 KEEP_S = 2 * 3600.0
 NAMES_MAX, NAME_CHARACTERS_MAX = 5, 200
@@ -98,6 +99,18 @@ class WrittenData:
                 return
             except FreecloudError as error:
                 self._core.events.add("volume.failed", f"cannot keep the files that {app} has written: {error}")
+
+    async def keep_all(self, apps: Iterable[str]) -> None:
+        """Call `keep_if_possible` for several apps, a few at a time."""
+        turns = trio.CapacityLimiter(APPS_AT_ONCE)
+
+        async def keep(app: str) -> None:
+            async with turns:
+                await self.keep_if_possible(app)
+
+        async with trio.open_nursery() as nursery:
+            for app in set(apps):
+                nursery.start_soon(keep, app)
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder) -> tuple[VolumeSpec, ...]:
         """See `scheduler.agent.context.Volumes`."""

@@ -27,6 +27,10 @@ from tests.unit.mesh.test_bulk_connections import until
 from tests.unit.scheduler.test_service import LocalLedger
 
 
+async def keep_nothing(apps: object) -> None:
+    await trio.lowlevel.checkpoint()
+
+
 class TwoVoters(LocalLedger):
     """A ledger double with two voters, of which the other one leads."""
 
@@ -109,6 +113,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         is_ending=lambda: is_ending,
         config=SimpleNamespace(limits=NodeLimits()),
         runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint, resume=lambda: None, replicas=tuple),
+        volumes=SimpleNamespace(written=SimpleNamespace(keep_all=keep_nothing)),
     )
     view.is_indirect = False
 

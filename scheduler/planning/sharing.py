@@ -58,10 +58,15 @@ def joint_refusal(room: NodeAllocation, wishes: Sequence[PlacementRequest], owne
 
 
 def first_nodes(view: ClusterView, landscape: ClusterAllocation, manifest: Manifest) -> set[NodeId]:
-    """Return the nodes to prefer for a run that may create shared volumes, because the other apps must follow it."""
+    """Return the nodes to prefer for a run that may create volumes.
+
+    The apps that share them must follow it. So must the app's running replica, with any data that it writes meanwhile.
+    """
     owner = manifest.volume_app
-    if manifest.container is None or not owner or len(users := users_of(view, owner)) < 2:
+    if not owner:
         return set()
+    if manifest.container is None or len(users := users_of(view, owner)) < 2:
+        return {each.node for each in view.assignments.values() if each.app == manifest.name}
     names, wishes = {each.name for each in users}, joint_requests(users)
     taken = {room.member.node_id for room in landscape.rooms() if any(room.apps[name] > 0 for name in names)}
     return taken or {room.member.node_id for room in landscape.rooms() if joint_refusal(room, wishes, owner) is None}

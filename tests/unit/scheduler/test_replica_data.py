@@ -116,3 +116,11 @@ def test_a_replica_that_keeps_failing_moves_only_if_it_holds_no_data(holds_data)
     cluster.with_data = {"web-1"} if holds_data else set()
     cluster.health["web-1"], cluster.restarts["web-1"] = ReplicaHealth.BACKING_OFF, 9
     assert bool(cluster.plan().entries) != holds_data
+
+
+def test_the_first_volumes_of_an_app_go_to_the_node_of_its_running_replica():
+    cluster = running(1)
+    before = cluster.places()
+    cluster.deploy(parse("name: web\ncommand: serve\nvolumes: {data: data}"))
+    cluster.settle()
+    assert cluster.places() == before

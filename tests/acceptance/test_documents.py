@@ -283,6 +283,7 @@ NEVER_MET = {
     "ReplacementPlan",
     "PartTimeCopy",
     "PlannedPort",
+    "PlannedVolume",
     "PublishedPort",
     "RedirectLoop",
     "SharedNetwork",

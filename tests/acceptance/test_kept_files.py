@@ -134,3 +134,19 @@ def test_a_node_that_returns_after_a_failover_sets_its_files_aside(mesh, tmp_pat
     assert wait_set_aside(other)["node"] == lost.name
     wait_until("the node is reachable", lambda: wait_set_aside(other)["node_up"])
     assert exported(other, "web", tmp_path / "web-files.tar") == {"note": (b"kept", 0)}
+
+
+def test_a_lone_replicas_file_survives_a_stop_and_a_new_cron_job(mesh, tmp_path):
+    [node] = mesh.start(1)
+    (tmp_path / "web").mkdir()
+    (tmp_path / "web/app.py").write_text(SERVER)
+    (tmp_path / "web/app.yaml").write_text("name: web\ncommand: python app.py\n")
+    run(node, "deploy", str(tmp_path / "web"))
+    inside(node, "web", "echo row > rows.csv")
+    run(node, "apps", "stop", "web")
+    run(node, "apps", "start", "web")
+    assert inside(node, "web", "cat rows.csv") == "row\n"
+    run(node, "apps", "set", "web", "cron=[{name: job, schedule: '0 3 * * *', command: date}]")
+    wait_until("the old replica has gone", lambda: len(placed(node, "web")) == 1)
+    assert inside(node, "web", "cat rows.csv") == "row\n"
+    assert not run_volumes(node, "list")["set_aside"]

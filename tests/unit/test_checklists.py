@@ -19,6 +19,7 @@ from types import ModuleType
 from cli.documents import PRINTED
 from daemon.api.access.app_tokens import CHECKED_BY_HANDLER
 from daemon.startup.features import FEATURES, OPERATIONS
+from daemon.version import FEATURE_LEVEL
 from daemon.web.answers import LINES
 from tests.acceptance import test_authorization as authorization
 from tests.acceptance import test_client_disconnects as disconnects
@@ -36,6 +37,8 @@ SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "che
 STEPS = [kind for each in FEATURES if each.backup for kind in import_module(each.backup).RULES.steps]
 KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
 KINDS |= {"image", "image-blob", "left_behind"}
+NEW_KINDS = {"dependency_lock"}
+"""The kinds of entry that `FEATURE_LEVEL` adds. Its release makes the first archive that has them."""
 
 
 def file_of(module: ModuleType) -> str:
@@ -127,4 +130,5 @@ def test_the_script_that_writes_a_homes_unfinished_restore_runs_on_this_version(
 
 def test_the_archives_have_every_kind_of_entry() -> None:
     stored = {kind for path in archives.ARCHIVES.glob("*.fcbackup") for _, kind, _ in archives.read_entries(path)}
-    assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
+    released = KINDS if FEATURE_LEVEL in RELEASED_LEVELS else KINDS - NEW_KINDS
+    assert stored == released, "commit, and run `python -m tests.tools.archives HEAD`"

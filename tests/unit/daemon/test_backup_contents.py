@@ -61,7 +61,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     DependencyLock: ("key app refresh_id bundles title listing file_name content", {"used_ms": HISTORY}),
     VolumesSnapshot: ("apps", {"leftovers": NODES, "outcomes dead_repositories": HISTORY}),
     AppVolumes: (
-        "app node volumes",
+        "app node volumes port",
         {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem": NODES},
     ),
     PostgresSnapshot: ("server databases", {"retired": NODES, "dead_archives unfinished unbound_apps": HISTORY}),

@@ -8,12 +8,12 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from mesh.errors import FailedError
-from scheduler.agent.app_tree import entry
+from scheduler.agent.app_tree import UnlessGone, directory, entry, join
 
 _READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
@@ -27,6 +27,45 @@ def share(source: Path, source_path: str, target: Path, target_path: str) -> Non
             if error.errno != errno.EXDEV:
                 raise
             _copy(original, fresh)
+
+
+def share_new(source: Path, source_top: str, target: Path, target_top: str, paths: Iterable[str]) -> set[str]:
+    """Give many files a second name, a directory at a time. Return those that have got one; the rest need `share`.
+
+    Args:
+        paths: Relative to both tops.
+    """
+    shared = set()
+    for folder, names in _by_folder(paths).items():
+        with (
+            UnlessGone(),
+            directory(source, join(source_top, folder)) as old,
+            directory(target, join(target_top, folder), create=True) as new,
+        ):
+            for name in names:
+                try:
+                    os.link(f"{old}/{name}", f"{new}/{name}", follow_symlinks=False)
+                except OSError as error:
+                    if error.errno not in (errno.EEXIST, errno.ENOENT, errno.EXDEV):
+                        raise
+                else:
+                    shared.add(join(folder, name))
+    return shared
+
+
+def remove_all(root: Path, paths: Iterable[str]) -> None:
+    for folder, names in _by_folder(paths).items():
+        with directory(root, folder) as place:
+            for name in names:
+                Path(f"{place}/{name}").unlink(missing_ok=True)
+
+
+def _by_folder(paths: Iterable[str]) -> dict[str, list[str]]:
+    folders: dict[str, list[str]] = {}
+    for path in paths:
+        folder, _, name = path.rpartition("/")
+        folders.setdefault(folder or ".", []).append(name)
+    return folders
 
 
 def copy_checked(source: Path, source_path: str, target: Path, target_path: str) -> None:

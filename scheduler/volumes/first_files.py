@@ -22,7 +22,7 @@ from scheduler.agent.written_files import is_written, read_inventory, written_be
 from scheduler.manifest.folder_spec import is_within
 from scheduler.manifest.manifest import FormerVolume, VolumeSpec
 from scheduler.volumes.choice import covers
-from scheduler.volumes.file_copies import copy_checked, remove, share
+from scheduler.volumes.file_copies import copy_checked, remove_all, share, share_new
 from scheduler.volumes.links import checked_path, give_volume, is_volume_link
 
 
@@ -50,9 +50,8 @@ def create_volume(
 
 def remove_moved(source: FormerVolume, folder: Path, spec: VolumeSpec) -> None:
     """Remove the files that a new volume has taken over from a `writes` volume around it."""
-    for stored, status in app_tree.walk(folder, ".").items():
-        if covers(spec, join(source.path, stored)) and not stat.S_ISDIR(status.st_mode):
-            remove(folder, stored)
+    files = [path for path, status in app_tree.walk(folder, ".").items() if not stat.S_ISDIR(status.st_mode)]
+    remove_all(folder, [path for path in files if covers(spec, join(source.path, path))])
 
 
 def move_in(work: Path, spec: VolumeSpec, content: Path) -> None:
@@ -67,16 +66,18 @@ def move_in(work: Path, spec: VolumeSpec, content: Path) -> None:
     else:
         files = written_below(work, inventory, spec.path, ())
     files = {path: status for path, status in files.items() if not _is_volume_link(work, path, status, content)}
-    conflicts = {database_of(path) for path, status in files.items() if _differs(content, _inside(spec, path), status)}
+    stored = app_tree.walk(content, ".") if files else {}
+    missing = {path for path, status in files.items() if not _is_same(stored.get(_inside(spec, path)), status)}
+    conflicts = {database_of(path) for path in missing if _inside(spec, path) in stored}
     mark = f".conflict-{secrets.token_hex(3)}"
     for path in files:
-        name = database_of(path)
-        renamed = name + mark + path.removeprefix(name) if name in conflicts else path
-        share(work, path, content, _inside(spec, renamed))
-    if files:
+        if (name := database_of(path)) in conflicts:
+            share(work, path, content, _inside(spec, name + mark + path.removeprefix(name)))
+        elif path in missing:
+            share(work, path, content, _inside(spec, path))
+    if missing:
         sync_file_system(content)
-    for path in files:
-        remove(work, path)
+    remove_all(work, files)
 
 
 def follow_file_name(spec: VolumeSpec, content: Path) -> None:
@@ -96,6 +97,7 @@ def follow_file_name(spec: VolumeSpec, content: Path) -> None:
 def _take_own(work: Path, spec: VolumeSpec, content: Path) -> None:
     inventory = read_inventory(work.parent)
     entries = dict(_with_journals(work, spec.path)) if spec.is_file else app_tree.walk(work, spec.path)
+    written = []
     for path, status in entries.items():
         inside = _inside(spec, path)
         if stat.S_ISDIR(status.st_mode):
@@ -103,9 +105,12 @@ def _take_own(work: Path, spec: VolumeSpec, content: Path) -> None:
         elif _is_volume_link(work, path, status, content):
             continue
         elif is_written(inventory, path, status):
-            share(work, path, content, inside)
-        elif _status(content, inside) is None:  # a former volume has the app's version
+            written.append(inside)
+        elif _status(content, inside) is None:  # otherwise a former volume has given it the app's version
             copy_checked(work, path, content, inside)
+    top = _top(spec.path, spec.is_file)
+    for inside in set(written) - share_new(work, top, content, ".", written):
+        share(work, join(top, inside), content, inside)
 
 
 def _copy_former(source: FormerVolume, folder: Path, spec: VolumeSpec, content: Path) -> None:
@@ -141,10 +146,9 @@ def _status(root: Path, path: str) -> os.stat_result | None:
     return None
 
 
-def _differs(content: Path, path: str, status: os.stat_result) -> bool:
-    """Return whether a volume has another file at a path. A copy across file systems has the same size and time."""
-    stored = _status(content, path)
-    return stored is not None and (stored.st_size, stored.st_mtime_ns) != (status.st_size, status.st_mtime_ns)
+def _is_same(stored: os.stat_result | None, status: os.stat_result) -> bool:
+    """Return whether a volume has a file already. A copy across file systems has the same size and time."""
+    return stored is not None and (stored.st_size, stored.st_mtime_ns) == (status.st_size, status.st_mtime_ns)
 
 
 def _is_volume_link(work: Path, path: str, status: os.stat_result, content: Path) -> bool:

@@ -12,7 +12,7 @@ import json
 import os
 import secrets
 import stat
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
@@ -21,7 +21,7 @@ from scheduler.agent import app_tree, file_kinds
 from scheduler.agent.app_tree import UnlessGone, join, relative
 from scheduler.agent.written_files import INVENTORY, Files, is_sqlite, read_inventory, written_below
 from scheduler.manifest.folder_spec import is_within
-from scheduler.volumes.file_copies import remove, replacing, share
+from scheduler.volumes.file_copies import remove, replacing, share, share_new
 
 
 class Stamp(NamedTuple):
@@ -62,7 +62,9 @@ class MergedVolume:
         for path in deleted:
             self._delete(path)
         changed = [path for path, status in self._written.items() if self._is_changed(path, status)]
-        for path in changed:
+        new = [relative(path, self._top) for path in changed if path not in self._stored]
+        shared = self._note_shared(share_new(self._work, self._top, self._content, ".", new), self._written)
+        for path in set(changed) - shared:
             with UnlessGone():
                 self._store(path)
         self._write_record()
@@ -75,7 +77,10 @@ class MergedVolume:
             databases -= {path for path, status in self._written.items() if stat.S_ISREG(status.st_mode)}
         for path in self._record.keys() - self._stored.keys():
             self._withdraw(path)
-        for path in self._stored:
+        plain = (path for path in self._stored if file_kinds.database_of(path) not in databases)
+        new = [relative(path, self._top) for path in plain if path not in self._written and path not in self._inventory]
+        shared = self._note_shared(share_new(self._content, ".", self._work, self._top, new), self._stored)
+        for path in self._stored.keys() - shared:
             with UnlessGone():
                 if path in databases:
                     self._link_database(path)
@@ -207,10 +212,21 @@ class MergedVolume:
             self._written[path], self._stored[path] = own.lstat(), kept.lstat()
         self._record[path] = _stamp(self._written[path]), _stamp(self._stored[path])
 
+    def _note_shared(self, inside: Iterable[str], statuses: Files) -> set[str]:
+        """Record the files that have just got their second name, and return their paths."""
+        paths = {join(self._top, each) for each in inside}
+        for path in paths:
+            self._written[path] = self._stored[path] = status = statuses[path]
+            self._record[path] = _stamp(status), _stamp(status)
+        return paths
+
     def _list_volume(self) -> Files:
-        entries = app_tree.walk(self._content, ".").items()
+        def skips(inside: str) -> bool:
+            return file_kinds.is_cache_folder(join(self._top, inside)) or join(self._top, inside) in self._excluded
+
+        entries = app_tree.walk(self._content, ".", skips).items()
         files = {join(self._top, path): status for path, status in entries if not stat.S_ISDIR(status.st_mode)}
-        return {path: status for path, status in files.items() if not self._is_excluded(path) and not _is_cached(path)}
+        return {path: status for path, status in files.items() if path not in self._excluded}
 
     def _read_record(self) -> dict[str, tuple[Stamp, Stamp]]:
         try:
@@ -229,9 +245,3 @@ class MergedVolume:
     def _folder_id(self) -> int:
         """Identify this copy of the release. The record of an earlier copy would make every file look deleted."""
         return self._work.with_name(INVENTORY).stat().st_mtime_ns
-
-
-def _is_cached(path: str) -> bool:
-    """Return whether a file lies in a folder that `written_below` does not enter."""
-    folder = path.rpartition("/")[0]
-    return bool(folder) and (file_kinds.is_cache_folder(folder) or _is_cached(folder))

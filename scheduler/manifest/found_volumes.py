@@ -84,7 +84,10 @@ def _sources_for(spec: VolumeSpec, earlier: Iterable[VolumeSpec], staying: Conta
 
 def _with_sources(spec: VolumeSpec, earlier: tuple[VolumeSpec, ...], staying: Container[str]) -> VolumeSpec:
     same = next((each for each in earlier if each.name == spec.name), None)
-    return replace(spec, sources=_sources_for(spec, earlier, staying) if same is None else same.sources)
+    if same is None:
+        return replace(spec, sources=_sources_for(spec, earlier, staying))
+    is_restated = same.is_found and is_detected(spec)  # as by the dashboard, which writes all volumes
+    return replace(spec, sources=same.sources, is_found=spec.is_found or is_restated)
 
 
 def _is_inherited(spec: VolumeSpec, manifest: Manifest) -> bool:

@@ -316,6 +316,7 @@ class Replica:
             self.plan, self._flooded = replace(self.plan, volumes=volumes), False
             self._front_end = FrontEnd(self.plan, self._around, self._folder)
             self._limits = RunLimits(self.plan, self._around, self._folder, self._front_end, self._note)
+            self._tell(ReplicaHealth.STARTING, "preparing its new volumes")
 
     async def _shed_files(self) -> None:
         from scheduler.agent.kept.changes import shed

@@ -82,3 +82,4 @@ class ToolRun:
     mounts: bool = False  # it may mount file systems and change its root directory, as buildah must
     builds: bool = False  # it may start containers with runc, and its network is like a container's; implies `mounts`
     image_id: str = ""  # an unpacked image that it sees at `IMAGE_FOLDER`, read-only
+    layer: Path | None = None  # the writable layer of a stopped container, which then lies on top of that image

@@ -66,7 +66,10 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
         plan |= {"resolver": etc_files.copy_resolver(launch)}
         if run.image_id:
             plan |= {"lock": str(run.host.lock_of(run.image_id))}
-            plan |= {"layers": [str(folder) for folder in layer_folders(run.host.storage, run.image_id)]}
+            layers = layer_folders(run.host.storage, run.image_id)
+            if isinstance(run, ToolRun) and run.layer is not None:
+                layers.insert(0, run.layer)
+            plan |= {"layers": [str(folder) for folder in layers]}
         plan |= _container(launch, run, sandbox) if isinstance(run, ContainerRun) else _tool(launch, run, sandbox)
     (launch.run_folder / PLAN_NAME).write_text(json.dumps(plan))
     return [sandbox.shim_python, "-I", "-S", LAUNCHER, str(launch.run_folder / PLAN_NAME), *launch.command]

@@ -8,7 +8,8 @@ from __future__ import annotations
 import hashlib
 import posixpath
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
 from pathlib import PurePosixPath
 
 from mesh.errors import UsageError
@@ -31,12 +32,15 @@ def image_volumes_of(manifest: Manifest) -> list[VolumeSpec]:
 def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
     """Give a new release the image volumes of the one that it replaces, whatever its own image declares.
 
+    It also gets those that a failed deploy has added to that one.
+
     Raises:
         UsageError: The manifest cannot keep one of them, and does not give it up.
     """
     if not _may_keep(manifest):
         return manifest
-    for volume in image_volumes_of(before):
+    carried = [each for each in before.volumes if each.is_found and before.container is not None]
+    for volume in dict.fromkeys([*carried, *image_volumes_of(before)]):
         if any(each.name == volume.name for each in manifest.volumes):
             continue
         what = f"the data of {manifest.name} in {volume.path} is in the volume {volume.name}, which would not be used"
@@ -52,35 +56,48 @@ def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
             if why := _obstacle(manifest, manifest.replicas):
                 hint = f"undo that, or set {OPT_OUT} to run without this data"
                 raise UsageError(what, why=why, hint=hint, code="app.settings")
-            manifest = _with_volume(manifest, volume.path)
+            inherited = volume if volume.is_found else VolumeSpec(volume.name, volume.path)
+            manifest = with_specs(manifest, [*manifest.volumes, replace(inherited, failover_s=manifest.failover_s)])
     return manifest
 
 
 def with_declared(
-    manifest: Manifest, declared: Iterable[str], *, replicas: int, is_new: bool, existing: Collection[str]
+    manifest: Manifest, declared: Iterable[str], *, replicas: int, existing: Collection[str]
 ) -> tuple[Manifest, list[str]]:
-    """Add volumes for the `VOLUME`s at which nothing is mounted. Return notices too, with a warning for each other one.
+    """Add volumes for the `VOLUME`s at which nothing is mounted, if the app can have them. Return notices too.
 
     Args:
         replicas: The number that the app will have.
-        is_new: Whether this is its first release. An app that has run without volumes is not tied to a node unasked.
         existing: The names of the volumes that the mesh has for this app.
     """
-    is_wanted, notices = is_new or bool(image_volumes_of(manifest)), []
+    notices = []
     for path in _uncovered(manifest, declared):
-        name = volume_name(path)
-        if (is_wanted or name in existing) and _may_keep(manifest) and not _obstacle(manifest, replicas):
-            manifest = _with_volume(manifest, path)
+        if _may_keep(manifest) and not _obstacle(manifest, replicas):
+            manifest, name = _with_volume(manifest, path), volume_name(path)
             state = "existing" if name in existing else "new"
             notices.append(
                 f"the image stores data in {path}, which is kept in the {state} volume {manifest.name}/{name}"
             )
-        else:
-            taken = {each.name for each in manifest.volumes} | {*existing}
-            is_only = not taken and len(_uncovered(manifest, declared)) == 1
-            cure = f"add `volumes: {{{'data' if is_only else name}: {path}}}` to keep it"
-            notices.append(f"warning: the image stores data in {path}, which starts empty in every release; {cure}")
     return manifest, notices
+
+
+def unkept_paths(manifest: Manifest, declared: Iterable[str], replicas: int) -> tuple[list[str], str]:
+    """Return the `VOLUME`s that an app cannot keep and that its owner has not given up, and the reason."""
+    why = _obstacle(manifest, replicas)
+    if manifest.discards_files or not why:
+        return [], ""
+    return _uncovered(manifest, declared), why
+
+
+def with_carried(manifest: Manifest, added: Sequence[VolumeSpec]) -> Manifest:
+    """Add volumes to a container's stored release. They start with its files, and later releases inherit them."""
+    new = [replace(each, is_found=True, failover_s=manifest.failover_s) for each in added]
+    names, paths = {each.name for each in new}, {each.path for each in new}
+    kept = [each for each in manifest.volumes if each.name not in names and each.path not in paths]
+    if (autoscale := manifest.autoscale) is not None:
+        autoscale = replace(autoscale, min=min(autoscale.min, 1), max=1)
+    single = replace(manifest, replicas=min(manifest.replicas, 1), autoscale=autoscale, discards_files=False)
+    return with_specs(single, [*kept, *new])
 
 
 def _may_keep(manifest: Manifest) -> bool:

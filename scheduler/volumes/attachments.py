@@ -36,7 +36,9 @@ from scheduler.volumes import first_files, links, mount_points, run_files
 from scheduler.volumes.contents import Contents, Place, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
 from scheduler.volumes.run_files import VolumeRun
+from scheduler.volumes.seen_files import Written
 from scheduler.volumes.steps import UNNAMED, may_write
+from scheduler.volumes.tools.model import SeenFolder
 
 LEDGER_S = 5.0
 CHECK_EVERY_S = 1.0
@@ -140,6 +142,8 @@ class Attachments:
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
         if await self._are_sources_in_use(plan):
             return None
+        if self._is_left_to_replica(request):
+            return None
         for name in self._new(plan):
             record = self._record(app)
             if record is not None and (record.node != self._me or record.operation is not None):
@@ -189,9 +193,64 @@ class Attachments:
         return self._ledger.state.volumes.apps.get(app)
 
     def _new(self, plan: ReplicaPlan) -> list[str]:
+        """Return the volumes that a run must create. A container's inner ones come first, and so take their files."""
         record, mounts = self._record(plan.volume_app), plan.container.mounts if plan.container else ()
-        names = {*(spec.name for spec in plan.volumes), *(mount.volume for mount in mounts)}
-        return sorted(name for name in names if record is None or record.volume(name) is None)
+        names = sorted({*(spec.name for spec in plan.volumes), *(mount.volume for mount in mounts)})
+        if plan.container is not None:
+            depths = {spec.name: spec.path.count("/") for spec in plan.volumes}
+            names.sort(key=lambda name: -depths.get(name, 0))
+        return [name for name in names if record is None or record.volume(name) is None]
+
+    def _is_left_to_replica(self, request: AttachRequest) -> bool:
+        """Return whether a one-off command would create a volume that must start with a container's files."""
+        plan = request.plan
+        if plan.container is None or request.role != "one-off":
+            return False
+        if not any(spec.is_found and spec.name in self._new(plan) for spec in plan.volumes):
+            return False
+        assignments = self._ledger.state.assignments.values()
+        return any((each.app, each.release) == (plan.app, plan.release) for each in assignments)
+
+    async def written_at(self, plan: ReplicaPlan, work: Path, path: str) -> tuple[SeenFolder | None, Written]:
+        """Return where a container has the folder at a path, and what it has written there."""
+        record = self._record(plan.volume_app)
+        places = {} if record is None or record.node != self._me else self._places(plan, record)
+        seen = await self._contents.find_seen(plan, work, path, {name: each.content for name, each in places.items()})
+        return seen, Written.NOTHING if seen is None else await self._contents.look(plan, seen)
+
+    async def _create_from_container(self, plan: ReplicaPlan, work: Path, spec: VolumeSpec) -> bool:
+        """Create a volume from what a stopped container has at its path. Return False if it has written nothing."""
+        seen, written = await self.written_at(plan, work, spec.path)
+        if seen is None or written is Written.NOTHING:
+            return False
+        place = Place(self.folders(plan.app), spec.name, secrets.token_hex(8))
+        try:
+            await self._contents.make_empty(place, has_owners=True)
+            await self._contents.carry(place, seen)
+        except BaseException:
+            with trio.CancelScope(shield=True):
+                await self._contents.delete(place)
+            raise
+        with trio.CancelScope(shield=True):
+            is_recorded = await self._record_folder(place)
+        await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
+        if is_recorded:
+            await self._contents.remove_carried(plan, seen)
+        return True
+
+    async def _record_folder(self, place: Place) -> bool:
+        """Make a folder the volume. If another node was first, delete it and return False."""
+        try:
+            entry = for_volumes(AddVolume(place.folders.app, place.name, place.folder))
+            await self._ledger.propose(entry, deadline=trio.current_time() + LEDGER_S)
+        except OutcomeUnknown:
+            raise
+        except Exception as error:
+            await self._contents.delete(place)
+            if not isinstance(error, ConflictError):
+                raise
+            return False
+        return True
 
     def _sources(self, app: str, spec: VolumeSpec) -> dict[FormerVolume, Path]:
         """Return the former volumes that hold the latest files for a new one, each with its folder."""
@@ -218,6 +277,9 @@ class Attachments:
         if request.work is None and (plan.container is None or request.role == "exec"):
             raise UnavailableError(f"volume {name} of {app} was removed")
         spec = next((each for each in plan.volumes if each.name == name), UNNAMED)
+        may_carry = plan.container is not None and spec.is_found
+        if may_carry and request.work is not None and await self._create_from_container(plan, request.work, spec):
+            return
         sources = self._sources(app, spec)
         if missing := [each.name for each, folder in sources.items() if not folder.is_dir()]:
             raise missing_folder(app, missing[0])
@@ -230,15 +292,7 @@ class Attachments:
                 await trio.to_thread.run_sync(
                     first_files.create_volume, request.work, spec, place.content, owner, sources
                 )
-            try:
-                entry = for_volumes(AddVolume(app, name, place.folder))
-                await self._ledger.propose(entry, deadline=trio.current_time() + LEDGER_S)
-            except OutcomeUnknown:
-                raise
-            except Exception as error:
-                await self._contents.delete(place)
-                if not isinstance(error, ConflictError):  # otherwise another node was first
-                    raise
+            if not await self._record_folder(place):
                 sources = {}
         await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
         for source, folder in sources.items():
@@ -377,6 +431,8 @@ class Attachments:
             record = self._record(app)
             if record is None or self._new(plan) or record.node != self._me or record.operation is not None:
                 raise ConflictError(f"the volumes of {app} are on another node, or are being moved or replaced")
+            if plan.container is not None:
+                return
             contents = {name: place.content for name, place in self._places(plan, record).items()}
             await trio.to_thread.run_sync(run_files.take_files, work, plan, contents)
             await self._refresh(app, [run for run, _ in await self.live(app) if run.role == "replica"])

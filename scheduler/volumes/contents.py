@@ -5,10 +5,11 @@ A daemon that is not root cannot read a container's files, so a worker in the co
 
 from __future__ import annotations
 
+import json
 import os
 import platform
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,12 +22,15 @@ from mesh.errors import FailedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import volume_user
+from scheduler.containers.layers import layer_folders
 from scheduler.manifest.container_spec import ARCHITECTURES, Image, SharedMount
+from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import links
+from scheduler.volumes import links, seen_files
 from scheduler.volumes.folders import AppFolders, Pending, sync_path
-from scheduler.volumes.tools.model import FirstMount, Job
+from scheduler.volumes.seen_files import Written
+from scheduler.volumes.tools.model import FirstMount, Job, SeenFolder
 from scheduler.volumes.tools.tools import VolumeTools
 from scheduler.volumes.tools.worker.settling import sync_file_system
 
@@ -68,6 +72,13 @@ def mounts_of(plan: ReplicaPlan) -> list[SharedMount]:
     assert plan.container is not None
     own = [SharedMount(spec.path, plan.app, spec.name) for spec in plan.volumes if spec.path]
     return [*own, *sorted(plan.container.mounts, key=lambda mount: mount.read_only)]
+
+
+def other_mounts(plan: ReplicaPlan) -> list[str]:
+    """Return the paths at which a container has something that is neither in its layer nor in a volume."""
+    assert plan.container is not None
+    pairs = (*plan.container.tmpfs, *plan.container.files, *plan.container.secret_files)
+    return [*(path for path, _ in pairs), *(folder.path for folder in plan.folders)]
 
 
 class Contents:
@@ -142,6 +153,48 @@ class Contents:
         is_foreign = pending.is_foreign and has_files and mount.read_only  # a writer decides the owner
         left = None if has_files and not is_foreign else Pending(is_foreign, (*pending.apps, plan.app))
         await trio.to_thread.run_sync(place.set_pending, left)
+
+    async def find_seen(
+        self, plan: ReplicaPlan, work: Path, path: str, volumes: Mapping[str, Path]
+    ) -> SeenFolder | None:
+        """Return where a container has the folder at a path, or None if that is a mount or has never been written.
+
+        Args:
+            volumes: The folders of those of its volumes that exist, by name.
+        """
+        around = [each for each in mounts_of(plan) if each.volume in volumes and is_within(path, each.path)]
+        nearest = max(around, key=lambda each: len(each.path), default=None)
+        top = "/" if nearest is None else nearest.path
+        if path == top or any(is_within(path, each) and is_within(each, top) for each in other_mounts(plan)):
+            return None
+        if nearest is not None:
+            return SeenFolder(volumes[nearest.volume], path.removeprefix(top))
+        if not await trio.Path(work / "upper").exists():
+            return None
+        return SeenFolder(work / "upper", path, (await self._image(plan)).image_id)
+
+    async def look(self, plan: ReplicaPlan, seen: SeenFolder) -> Written:
+        """Say what a container, which may be running, has written in a folder."""
+        return Written((await self._in_seen("look", plan, seen)).decode())
+
+    async def carry(self, place: Place, seen: SeenFolder) -> None:
+        """Fill an empty volume with a stopped container's folder. No image will add to it."""
+        job = await self.job(place.folders, has_owners=True, name="carry")
+        await self._tools.carry(job, place.name, place.content, place.folders.staging(place.name, place.folder), seen)
+        await trio.to_thread.run_sync(place.set_pending, None)
+
+    async def remove_carried(self, plan: ReplicaPlan, seen: SeenFolder) -> None:
+        """Delete the originals in a layer. Those in another volume stay, because other apps may mount that."""
+        if seen.image_id:
+            await self._in_seen("remove", plan, seen)
+
+    async def _in_seen(self, task: str, plan: ReplicaPlan, seen: SeenFolder) -> bytes:
+        host, roots = await self._host(), [seen.root]
+        if seen.image_id:
+            roots += await trio.to_thread.run_sync(layer_folders, host.storage, seen.image_id)
+        mounted = json.dumps([*other_mounts(plan), *(each.path for each in mounts_of(plan))])
+        what = f"cannot {'read' if task == 'look' else 'delete'} the files of {plan.replica_id} in {seen.path}"
+        return await host.run_module(what, seen_files.__name__, task, seen.path, mounted, *map(str, roots))
 
     async def choose_copy(
         self, place: Place, plan: ReplicaPlan, path: str, shipped: Path, *, is_mounted: bool

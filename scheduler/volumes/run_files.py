@@ -42,7 +42,7 @@ def with_mixed_folders(plan: ReplicaPlan, replica: Path, new: Container[str]) ->
         new: The volumes that do not exist yet, and will start with those files.
     """
     found = [spec for spec in plan.volumes if spec.is_found and spec.kind == "path" and spec.name not in new]
-    if not found:
+    if not found or plan.container is not None:
         return plan
     shipped = shipped_folders(read_inventory(replica))
     mixed = [spec for spec in found if spec.path in shipped]

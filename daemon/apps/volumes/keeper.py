@@ -58,15 +58,15 @@ class Keeper:
         """
         app = replica.plan.app
         async with self._locks[app]:
-            await self._attach(replica)  # completes an earlier call that a restart of the daemon has cut short
+            await self.attach(replica)  # completes an earlier call that a restart of the daemon has cut short
             plan, folder = replica.plan, replica.folder
             data = (await written_files(plan, self._runner.context, folder)).data
             added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
             added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
             if added:
-                await self._check_home(app, data)
+                await self.check_home(app, data)
                 await self._amend(plan, added)
-                await self._attach(replica)
+                await self.attach(replica)
             elif any(each.is_merged or each.is_found for each in plan.volumes):
                 await self.link_databases(replica)
             return added
@@ -79,7 +79,7 @@ class Keeper:
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
         """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""
-        await self._check_home(plan.app, data)
+        await self.check_home(plan.app, data)
         manifest, record = self._manifest(plan.app), self._core.ledger.state.volumes.apps.get(plan.app)
         added = await self._volumes_for(data, plan, folder, manifest.volumes)
         needed = [each for each in with_added(manifest, added).volumes if any(covers(each, path) for path in data)]
@@ -117,7 +117,8 @@ class Keeper:
         shares = [each.path for each in plan.folders]
         return await trio.to_thread.run_sync(volumes_for, data, shipped, present, shares, names)
 
-    async def _check_home(self, app: str, data: Sequence[str]) -> None:
+    async def check_home(self, app: str, data: Sequence[str]) -> None:
+        """Raise FailedError unless this node can create a volume of the app now."""
         await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
         state = self._core.ledger.state
         record = state.volumes.apps.get(app)
@@ -152,7 +153,7 @@ class Keeper:
         for spec in added:
             self._core.events.add("volume.added", describe(app, spec))
 
-    async def _attach(self, replica: Replica) -> None:
+    async def attach(self, replica: Replica) -> None:
         """Restart a replica whose release has gained volumes, and wait until those exist."""
         if not self._lacks_volumes(replica):
             return

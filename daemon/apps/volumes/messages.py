@@ -64,6 +64,29 @@ class KeptFiles:
     count: int = 0  # of all those files
 
 
+@FILE_MESSAGES.message("volumes.keep-layer", level=31)
+@dataclass(frozen=True, slots=True)
+class KeepLayer:
+    """Asks what an app's containers on a node have written at some paths, or has volumes created from that."""
+
+    app: str
+    paths: tuple[str, ...] = ()  # to look at
+    wanted: tuple[VolumeSpec, ...] = ()  # to create instead, from the node's only container
+
+
+@FILE_MESSAGES.message("volumes.layer-files", level=31)
+@dataclass(frozen=True, slots=True)
+class LayerFiles:
+    containers: int = 0  # running or stopped
+    changed: tuple[str, ...] = ()  # the paths below which one of them has written or deleted a file
+    with_data: tuple[str, ...] = ()  # those with more than caches, logs and temporary files
+
+
+KEEP_LAYER = Method(
+    "volumes.keep-layer", KeepLayer, LayerFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM
+)
+"""Its first response is empty, and shows that the node answers."""
+
 KEEP_FILES = Method(
     "volumes.keep-files", KeepFiles, KeptFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM
 )

@@ -14,9 +14,12 @@ from consensus.ledger.features.volume_records import AppVolumes, Reason, Snapsho
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (
+    KEEP_LAYER,
     PIECE_BYTES,
     READ_FOLDER,
     TAKE_SNAPSHOT,
+    KeepLayer,
+    LayerFiles,
     Piece,
     ReadFolder,
     SnapshotTaken,
@@ -38,6 +41,7 @@ from scheduler.runtimes.runtime import Launch
 from storage.objects.service import Files
 
 if TYPE_CHECKING:
+    from daemon.apps.volumes.layer_keeper import LayerKeeper
     from daemon.apps.volumes.node import VolumeNode
 
 EXPORT_S = 24 * 3600.0
@@ -56,6 +60,8 @@ class VolumeService:
         self._images = images
         self._loaded: VolumeNode | None = None
         self.written = WrittenData(core, runner, lambda: self._node.context.attachments, server)
+        self._layer_keeper: LayerKeeper | None = None
+        server.register(KEEP_LAYER, self._serve_layer)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
 
@@ -157,6 +163,17 @@ class VolumeService:
 
     async def delete_upload(self, upload_id: str) -> None:
         await self._node.context.repositories.delete_upload(upload_id)
+
+    async def _serve_layer(self, caller: Caller, request: KeepLayer) -> AsyncIterator[LayerFiles]:
+        yield LayerFiles()
+        if self._layer_keeper is None:
+            from daemon.apps.volumes.layer_keeper import LayerKeeper
+
+            self._layer_keeper = LayerKeeper(self._core, self._runner, self._node.context.attachments)
+        if request.wanted:
+            await self._layer_keeper.carry(request.app, request.wanted)
+        else:
+            yield await self._layer_keeper.look(request.app, request.paths)
 
     async def _serve_snapshot(self, caller: Caller, request: TakeSnapshot) -> AsyncIterator[SnapshotTaken]:
         if request.reason not in (Reason.MANUAL.value, Reason.DEPLOY.value, Reason.BACKUP.value):

@@ -79,7 +79,6 @@ class ReleaseImages:
             manifest,
             config.volumes,
             replicas=replicas_after(state.apps.get(manifest.name), manifest),
-            is_new=draft.base is None,
             existing=[each.name for each in record.volumes] if record else [],
         )
         return replace(draft, manifest=manifest, notices=(*draft.notices, *notices, *kept))

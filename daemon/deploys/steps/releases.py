@@ -97,6 +97,8 @@ async def release_one_app(
 
             images = images or ReleaseImages(services, bundle, stored, emit)
             draft = await images.complete(draft)
+            if not attempt and await _keep_container_data(services, caller, draft, emit):
+                draft = await images.complete(await make_draft())
         draft = await _guard_migration(services, draft, bundle)
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
@@ -144,6 +146,15 @@ async def _keep_written_data(
         await emit(deploy_line(name, None, "keeping the files that the app has written", output=notices))
     is_amended = services.ledger.state.releases.get((name, draft.base.number)) != draft.base
     return await make_draft() if is_amended else draft
+
+
+async def _keep_container_data(services: AppComponents, caller: Caller, draft: Draft, emit: Emit[DeployLine]) -> bool:
+    """Start a container's new volumes with its files. Return whether that has changed the draft's base."""
+    from daemon.deploys.steps.container_data import keep_container_data
+
+    await keep_container_data(services, caller, draft, emit)
+    base = draft.base
+    return base is not None and services.ledger.state.releases.get((base.app, base.number)) != base
 
 
 async def _guard_migration(services: AppComponents, draft: Draft, bundle: str | None) -> Draft:

@@ -10,7 +10,8 @@ from __future__ import annotations
 import logging
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from math import inf
 
@@ -96,6 +97,12 @@ class KeptFolders:
             return None
         claimed = {name for each in self._newcomers() for name in (each.replica_id, each.replaces)}
         return model.choose(self._folders.values(), plan, claimed)
+
+    @asynccontextmanager
+    async def awaited(self, app: str) -> AsyncIterator[list[KeptFolder]]:
+        """Yield an app's folders that a replica may still take over. None of them moves during the block."""
+        async with self._lock:
+            yield [each for each in self._folders.values() if each.app == app and self._is_awaited(each)]
 
     async def hand_over(
         self, plan: ReplicaPlan, folder: ReplicaFolder, commit: Callable[[str], Awaitable[None]]

@@ -53,6 +53,15 @@ class FirstMount:
 
 
 @dataclass(frozen=True, slots=True)
+class SeenFolder:
+    """The place on this node of a folder that a container sees."""
+
+    root: Path  # its writable layer, or one of its volumes
+    path: str  # absolute, as if `root` were the root directory
+    image_id: str = ""  # the image below the layer; "" for a volume
+
+
+@dataclass(frozen=True, slots=True)
 class Program:
     """An executable on this machine."""
 

@@ -24,7 +24,7 @@ from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.volumes.repository import Repository
 from scheduler.volumes.tools import changes, dumping
-from scheduler.volumes.tools.model import FirstMount
+from scheduler.volumes.tools.model import FirstMount, SeenFolder
 from scheduler.volumes.tools.model import Job as Job
 from scheduler.volumes.tools.model import Program as Program
 from scheduler.volumes.tools.model import Saved as Saved
@@ -165,6 +165,18 @@ class VolumeTools:
         )
         async with self._workers.start(job, task) as worker:
             return bool(await worker.expect("result"))
+
+    async def carry(self, job: Job, name: str, folder: Path, staging: Path, seen: SeenFolder) -> None:
+        """Fill an empty volume with a folder of a stopped container, and compare the copy with that."""
+        what = f"cannot copy the container's files into volume {name}"
+        request = {"task": "carry", "folder": str(folder), "staging": str(staging), "path": seen.path}
+        if seen.image_id:
+            request["root"] = str(IMAGE_FOLDER)
+            task = Task(what, request, (), (folder.parent,), image_id=seen.image_id, layer=seen.root)
+        else:
+            task = Task(what, request | {"root": str(seen.root)}, (), (folder.parent,))
+        async with self._workers.start(job, task) as worker:
+            await worker.expect("result")
 
     async def choose_copy(self, job: Job, folder: Path, shipped: Path, mount: FirstMount) -> tuple[str, str]:
         """Return the name of a volume's copy of a shipped file, and that of a changed copy that it replaces, or ""."""

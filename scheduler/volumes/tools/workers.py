@@ -70,6 +70,7 @@ class Task:
     repository: Repository | None = None
     restic: Program | None = None
     image_id: str = ""  # an image whose files the worker reads
+    layer: Path | None = None  # a stopped container's changes to that image
 
 
 class Worker:
@@ -245,7 +246,7 @@ class Workers:
             memory_advice="the volume needs a node with more memory",
             stdio=streams.stdio,
             reads_own_files=True,
-            container=None if job.host is None else ToolRun(job.host, image_id=task.image_id),
+            container=None if job.host is None else ToolRun(job.host, image_id=task.image_id, layer=task.layer),
         )
 
 

@@ -142,7 +142,7 @@ def test_an_app_that_cannot_keep_its_data_is_refused() -> None:
     with pytest.raises(UsageError, match="cannot keep these of my-shop: volumes"):
         redeploy({"index.html": ""}, running("volumes: {data: {path: var}}"))
     draft = draft_deploy(AppYaml(f"name: my-shop\ndockerfile: true\n{PROJECT}"), None)
-    with_volume, _ = with_declared(draft.manifest, ["/data"], replicas=1, is_new=True, existing=())
+    with_volume, _ = with_declared(draft.manifest, ["/data"], replicas=1, existing=())
     base = released(replace(draft, manifest=with_volume))
     assert redeploy({"Dockerfile": ""}, base).manifest.volumes == with_volume.volumes
 

@@ -18,8 +18,8 @@ from scheduler.containers.wrapping import resource_limits
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.container_spec import Ulimit
 from scheduler.manifest.drafts import draft_change, draft_deploy
-from scheduler.manifest.image_volumes import volume_name, with_declared
-from scheduler.manifest.manifest import encode_manifest
+from scheduler.manifest.image_volumes import unkept_paths, volume_name, with_carried, with_declared
+from scheduler.manifest.manifest import VolumeSpec, encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.rollout import CANNOT_START
 from scheduler.runtimes.runtime import ResourceLimits
@@ -97,15 +97,15 @@ def test_an_image_that_cannot_be_unpacked_fails_its_release_early():
     assert starts.waiting(1).startswith(CANNOT_START)
 
 
-def declared(lines="", paths=("/data",), *, replicas=1, is_new=True, existing=()):
-    return with_declared(parse(BASE + lines), paths, replicas=replicas, is_new=is_new, existing=existing)
+def declared(lines="", paths=("/data",), *, replicas=1, existing=()):
+    return with_declared(parse(BASE + lines), paths, replicas=replicas, existing=existing)
 
 
 def release_of(manifest):
     return Release("web", 1, "0" * 64, 0, encode_manifest(manifest), BASE, 0, ())
 
 
-def test_each_volume_of_a_new_apps_image_is_kept_unless_something_is_mounted_there():
+def test_each_volume_of_an_image_is_kept_unless_something_is_mounted_there():
     paths = ("/var/lib/db", "/a/db/", "b/db", "/tmp", "/", "/proc/x")
     manifest, notices = declared("volumes: {data: /var/lib}\ntmpfs: [/tmp]", paths)
     assert sorted(each.path for each in manifest.volumes) == ["/a/db", "/b/db", "/var/lib"]
@@ -116,17 +116,28 @@ def test_each_volume_of_a_new_apps_image_is_kept_unless_something_is_mounted_the
 @pytest.mark.parametrize(
     "case",
     [
-        {"is_new": False},
         {"replicas": 2},
         {"lines": "autoscale: {min: 1, max: 2, requests: 5}"},
         {"lines": "mounts: {/other: other/data}"},
-        {"lines": "volumes: {}"},
     ],
 )
-def test_other_apps_get_a_warning_with_another_name_for_each_path(case):
-    manifest, notices = declared(paths=("/data/db", "/data/configdb"), **case)
-    assert manifest.volumes == () and all("starts empty in every release" in each for each in notices)
-    assert len({each.partition("volumes: {")[2].partition(":")[0] for each in notices}) == 2
+def test_an_app_that_cannot_have_volumes_has_unkept_paths_with_a_reason(case):
+    manifest, notices = declared(**case)
+    paths, why = unkept_paths(manifest, ["/data"], case.get("replicas", 1))
+    assert (manifest.volumes, notices, paths, "cannot have" in why) == ((), [], ["/data"], True)
+
+
+def test_an_owner_can_give_up_the_volumes_of_the_image():
+    manifest, notices = declared("volumes: {}", replicas=2)
+    assert (manifest.volumes, notices, unkept_paths(manifest, ["/data"], 2)) == ((), [], ([], ""))
+
+
+def test_a_volume_that_a_failed_deploy_has_filled_is_inherited_until_it_is_stated_or_given_up():
+    base = release_of(with_carried(parse(BASE), [VolumeSpec("db", "/srv/db", size_bytes=5 << 30)]))
+    [inherited] = draft_change(base, {"env.A": "b"}, ()).manifest.volumes
+    assert inherited == VolumeSpec("db", "/srv/db", size_bytes=5 << 30, is_found=True)
+    assert draft_change(base, {"volumes": "{db: /srv/db}"}, ()).manifest.volumes == (VolumeSpec("db", "/srv/db"),)
+    assert draft_change(base, {"volumes": "{}"}, ()).manifest.volumes == ()
 
 
 def test_later_releases_keep_the_volumes_of_the_image():
@@ -134,9 +145,9 @@ def test_later_releases_keep_the_volumes_of_the_image():
     base = release_of(first)
     drafts = [draft_deploy(AppYaml(BASE + "port: 81"), base), draft_change(base, {"env.A": "b"}, ())]
     assert [each.manifest.volumes for each in drafts] == [first.volumes] * 2
-    grown, notices = with_declared(drafts[0].manifest, ["/data", "/new"], replicas=1, is_new=False, existing=())
+    grown, notices = with_declared(drafts[0].manifest, ["/data", "/new"], replicas=1, existing=())
     assert ([each.path for each in grown.volumes], len(notices)) == (["/data", "/new"], 1)
-    assert declared(is_new=False, existing=[volume_name("/data")])[0].volumes == first.volumes
+    assert declared(existing=[volume_name("/data")])[0].volumes == first.volumes
     resized = draft_deploy(AppYaml(BASE + f"volumes: {{{volume_name('/data')}: {{path: /data, size: 9Gi}}}}"), base)
     assert [each.size_bytes for each in resized.manifest.volumes] == [9 << 30]
     assert draft_change(base, {"volumes": "{}", "replicas": "2"}, ()).manifest.volumes == ()

@@ -110,7 +110,7 @@ def test_a_setting_can_give_up_the_volumes() -> None:
 
 def test_a_detected_process_does_not_drop_the_volume_of_an_image() -> None:
     first = draft_deploy(AppYaml(CONTAINER), None)
-    manifest, _ = with_declared(first.manifest, ["/data"], replicas=1, is_new=True, existing=())
+    manifest, _ = with_declared(first.manifest, ["/data"], replicas=1, existing=())
     name, base = manifest.volumes[0].name, released(replace(first, manifest=manifest))
     draft = draft_deploy(AppYaml(PROCESS + "# detected in project 0123456789abcdef\n"), base)
     assert lost(draft, (name,)) == [f"the volume {name} at /data"]

@@ -208,3 +208,21 @@ def test_a_process_app_gets_files_that_one_user_can_open(volume):
         "spool": (0, 0, 0o1733),
         "spool/closed": (0, 0, 0o400),
     }
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda tool: tool.write_text("TOOL") and tool.chmod(0o4755),
+        lambda tool: tool.chmod(0o755),
+        lambda tool: tree.set_ownership(str(tool), (34, 33, 0o4755)),
+        lambda tool: tool.unlink(),
+    ],
+)
+def test_carried_files_are_compared_with_their_originals(volume, damage):
+    folders = {"folder": str(volume.folder), "staging": str(volume.staging), "root": str(volume.image)}
+    owners.carry({**folders, "path": "/db"})
+    assert described(volume.folder) == described(volume.image / "db")
+    damage(volume.folder / "tool")
+    with pytest.raises(WorkerError, match=r"tool.* differs from the original"):
+        owners.check_copy(str(volume.image / "db"), str(volume.folder))

@@ -43,6 +43,10 @@ def _perform(request: dict[str, Any]) -> Any:
         from scheduler.volumes.tools.worker import versions
 
         return versions.choose(request)
+    elif task == "carry":
+        from scheduler.volumes.tools.worker import owners
+
+        owners.carry(request)
     elif task in ("prepare", "flatten"):
         from scheduler.volumes.tools.worker import owners
 

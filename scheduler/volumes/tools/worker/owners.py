@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import filecmp
 import os
 import stat
 from contextlib import suppress
@@ -38,6 +39,36 @@ def prepare(request: dict[str, Any]) -> bool:
         tree.remove(staging)
     sync_file_system(folder)
     return not _is_empty(folder)
+
+
+def carry(request: dict[str, Any]) -> None:
+    """Fill an empty volume with a folder that a stopped container has written to, and check the copy."""
+    folder, staging = request["folder"], request["staging"]
+    source = resolve(request["root"], request["path"])
+    if source is None or not os.path.isdir(source):
+        raise WorkerError(f"{quoted(request['path'])} is not a folder in the container")
+    _seed(source, folder, staging, (0, 0), is_mounted=False)
+    with suppress(FileNotFoundError):
+        tree.remove(staging)
+    sync_file_system(folder)
+    check_copy(source, folder)
+
+
+def check_copy(source: str, folder: str) -> None:
+    """Raise WorkerError unless two folders have the same entries, with the same owners, modes and contents."""
+    originals, copies = tree.scan(source), tree.scan(folder)
+    for path in sorted(originals.keys() | copies.keys()):
+        if path not in originals or path not in copies or not _is_same(f"{source}/{path}", f"{folder}/{path}"):
+            raise WorkerError(f"the copy of {quoted(path)} differs from the original")
+
+
+def _is_same(original: str, copy: str) -> bool:
+    one, other = os.lstat(original), os.lstat(copy)
+    if (one.st_mode, one.st_uid, one.st_gid) != (other.st_mode, other.st_uid, other.st_gid):
+        return False
+    if stat.S_ISLNK(one.st_mode):
+        return os.readlink(original) == os.readlink(copy)
+    return not stat.S_ISREG(one.st_mode) or filecmp.cmp(original, copy, shallow=False)
 
 
 def resolve(root: str, path: str) -> str | None:
@@ -110,7 +141,7 @@ def _seed(source: str | None, folder: str, staging: str, user: tuple[int, int], 
         try:
             copy.update(is_paused=True)
         except WorkerError as error:
-            why = "this node's disk has too little space for the image's files"
+            why = "this node's disk has too little space for the volume's first files"
             raise WorkerError(why, kind=DISK) if error.kind == DISK else error from None
         tree.set_ownership(copy.path, tree.ownership_of(source))
         sync_file_system(staging)

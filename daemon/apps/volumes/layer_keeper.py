@@ -1,0 +1,156 @@
+"""Starts the new volumes of a container app with the files that its container on this node has at their paths.
+
+As for a process app, the volumes are added to the release that runs, and its replica creates them when it starts again.
+They then tie the app to this node, and stay in use if the next release fails.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from consensus.ledger.ledger_entries import AmendRelease
+from consensus.ledger.records import Release
+from daemon.apps.volumes.context import LEDGER_S
+from daemon.apps.volumes.keeper import Keeper, describe
+from daemon.apps.volumes.messages import LayerFiles
+from daemon.base.clock import deadline_in
+from daemon.cluster.core import NodeCore
+from gossip.record import ReplicaRemark
+from mesh.errors import ConflictError, FailedError, FreecloudError
+from scheduler.agent.replica import Replica
+from scheduler.agent.runner import Runner
+from scheduler.manifest.image_volumes import with_carried
+from scheduler.manifest.manifest import VolumeSpec, decode_manifest, encode_manifest
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.volumes.attachments import Attachments
+from scheduler.volumes.seen_files import Written
+
+STOP_S = 600.0
+"""The wait for a replica that is stopping, whose layer the app's next start would take over."""
+
+
+class LayerKeeper:
+    """Looks at the writable layers of this node's containers, and turns their folders into volumes."""
+
+    def __init__(self, core: NodeCore, runner: Runner, attachments: Attachments) -> None:
+        self._core = core
+        self._runner = runner
+        self._attachments = attachments
+        self._keeper = Keeper(core, runner, lambda: attachments)
+        self._locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+
+    async def look(self, app: str, paths: Sequence[str]) -> LayerFiles:
+        """Say at which of these paths the app's containers have written."""
+        changed, with_data = set(), set()
+        async with self._locks[app], self._layers(app) as layers:
+            for plan, work in layers:
+                for path in paths:
+                    _, written = await self._attachments.written_at(plan, work, path)
+                    if written is not Written.NOTHING:
+                        changed.add(path)
+                    if written is Written.DATA:
+                        with_data.add(path)
+        return LayerFiles(len(layers), tuple(sorted(changed)), tuple(sorted(with_data)))
+
+    async def carry(self, app: str, wanted: Sequence[VolumeSpec]) -> None:
+        """Create these volumes from the app's only container. If that fails, the app goes on without them.
+
+        Raises:
+            ConflictError: The app's replicas have changed since the caller looked.
+            FailedError: The volumes cannot be on this node, or the files cannot be copied.
+        """
+        async with self._locks[app]:
+            await self._keeper.check_home(app, [each.path for each in wanted])
+            async with self._layers(app) as layers:
+                plan, _ = _only(app, layers)
+            state = self._core.ledger.state
+            numbers = {plan.release, state.apps[app].current} if app in state.apps else set()
+            releases = [state.releases[app, number] for number in sorted(numbers, reverse=True)]
+            await self._amend(releases, wanted)
+            try:
+                await self._create(plan)
+            except FreecloudError:
+                await self._take_back(plan, releases, wanted)
+                raise
+            if self._created(app, wanted) != list(wanted):
+                raise _changed(app)
+            for spec in wanted:
+                self._core.events.add("volume.added", describe(app, replace(spec, is_found=False)))
+
+    @asynccontextmanager
+    async def _layers(self, app: str) -> AsyncIterator[list[tuple[ReplicaPlan, Path]]]:
+        """Yield the plan and the work folder of each container that runs here, or waits to be started again."""
+        known = self._core.ledger.state.apps.get(app)
+        with trio.move_on_after(STOP_S) as waiting:
+            for replica in self._runner.replicas():
+                if known and replica.retiring and (replica.plan.app, replica.plan.release) == (app, known.current):
+                    await replica.ended.wait()
+        if waiting.cancelled_caught:
+            raise FailedError(f"cannot read the files of {app}", why=f"a replica has not stopped after {STOP_S:g} s")
+        async with self._runner.context.kept().awaited(app) as kept:
+            layers = [(each.plan, each.folder.work) for each in self._replicas(app) if each.has_files]
+            layers += [(each.plan, each.folder.work) for each in kept if each.plan is not None]
+            yield [(plan, work) for plan, work in layers if plan.container is not None]
+
+    def _replicas(self, app: str) -> list[Replica]:
+        return [each for each in self._runner.replicas() if each.plan.app == app and not each.retiring]
+
+    def _restartable(self, plan: ReplicaPlan) -> Replica | None:
+        """Return the replica that has a container's layer or is about to get it, unless it has completed."""
+        for replica in self._replicas(plan.app):
+            if replica.plan.release == plan.release and replica.report.remark is not ReplicaRemark.COMPLETED:
+                return replica
+        return None
+
+    async def _create(self, plan: ReplicaPlan) -> None:
+        if (replica := self._restartable(plan)) is not None:
+            await self._keeper.attach(replica)
+            return
+        async with self._layers(plan.app) as layers:
+            plan, work = _only(plan.app, layers)
+            if self._restartable(plan) is not None or (plan.app, plan.release) not in self._core.ledger.state.releases:
+                raise _changed(plan.app)
+            manifest = decode_manifest(self._core.ledger.state.releases[plan.app, plan.release].manifest)
+            await self._attachments.take_over(replace(plan, volumes=manifest.volumes), work)
+
+    async def _amend(self, releases: Sequence[Release], added: Sequence[VolumeSpec]) -> None:
+        """Store these releases as they were, with these volumes added."""
+        ledger = self._core.ledger
+        for release in releases:
+            manifest = decode_manifest(release.manifest)
+            if manifest.container is None:
+                continue
+            amended = encode_manifest(with_carried(manifest, added)) if added else release.manifest
+            entry = AmendRelease(release.app, release.number, release.created_ms, amended)
+            deadline = deadline_in(LEDGER_S)
+            committed = await ledger.propose(entry, deadline=deadline)
+            await ledger.wait_index(committed.index, deadline=deadline)
+
+    async def _take_back(self, plan: ReplicaPlan, releases: Sequence[Release], wanted: Sequence[VolumeSpec]) -> None:
+        """Remove the volumes that could not be created from the releases, so that the container runs again."""
+        async with self._attachments.locks[plan.app]:
+            await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
+            await self._amend(releases, self._created(plan.app, wanted))
+            if (replica := self._restartable(plan)) is not None and replica.run_facts is None:
+                await replica.restart_in_place()
+
+    def _created(self, app: str, wanted: Sequence[VolumeSpec]) -> list[VolumeSpec]:
+        record = self._core.ledger.state.volumes.apps.get(app)
+        return [each for each in wanted if record is not None and record.volume(each.name) is not None]
+
+
+def _only(app: str, layers: Sequence[tuple[ReplicaPlan, Path]]) -> tuple[ReplicaPlan, Path]:
+    if len(layers) != 1:
+        raise _changed(app)
+    return layers[0]
+
+
+def _changed(app: str) -> ConflictError:
+    what = f"cannot put the files of {app} into a volume"
+    return ConflictError(what, why="its replicas have changed meanwhile", hint="try again")

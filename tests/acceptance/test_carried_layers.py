@@ -6,10 +6,12 @@ import pytest
 
 from tests.acceptance.shared.test_containers import deploy, deployed, inside, replica
 from tests.acceptance.test_kept_files import placed, run, wait_set_aside
+from tests.acceptance.test_released_mesh import upgrade_all, use_released_version
 from tests.e2e import images, registry
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.images import Entry
 from tests.e2e.volume_commands import run_volumes
+from tests.old_versions import LAST_RELEASE
 from tests.tools.restic import require_restic
 from tests.unit.scheduler_runtime.targets import require_own_network
 
@@ -129,3 +131,18 @@ def test_a_compose_services_new_named_volume_starts_with_its_files(mesh, tmp_pat
         (project / "compose.yaml").write_text(json.dumps({"services": {"db": service}, "volumes": {"data": {}}}))
         run(node, "deploy", str(project))
         assert healthy(node, "shop-db", LIST) == expected
+
+
+@pytest.mark.nightly
+def test_containers_of_the_last_release_keep_their_files_and_keep_deploying(mesh, tmp_path):
+    use_released_version(mesh, tmp_path, LAST_RELEASE)
+    [node] = mesh.start(1)
+    deployed(node, tmp_path, "pair", "replicas: 2\n", config=DECLARED)
+    deployed(node, tmp_path, "board", files=SEED)
+    deployed(node, tmp_path, "board", files=SEED, config=DECLARED)
+    expected = healthy(node, "board", f"{WRITE}; {LIST}")
+    assert not volumes(node)
+    upgrade_all(mesh)
+    run(node, "apps", "set", "pair", "env.A=b")
+    run(node, "apps", "set", "board", "env.A=b")
+    assert (healthy(node, "board", LIST), list(volumes(node))) == (expected, ["data-bd4741"])

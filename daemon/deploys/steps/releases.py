@@ -30,6 +30,7 @@ from scheduler.manifest.manifest import INFERRED
 from scheduler.service import OUTDATED_DRAFT
 
 if TYPE_CHECKING:
+    from daemon.deploys.steps.images import ReleaseImages
     from scheduler.manifest.drafts import Draft
 
 DEPLOY_ENTRY_TIMEOUT_S = 30.0
@@ -96,9 +97,7 @@ async def release_one_app(
             from daemon.deploys.steps.images import ReleaseImages
 
             images = images or ReleaseImages(services, bundle, stored, emit)
-            draft = await images.complete(draft)
-            if not attempt and await _keep_container_data(services, caller, draft, emit):
-                draft = await images.complete(await make_draft())
+            draft = await _with_images(services, caller, draft, make_draft, images, emit)
         draft = await _guard_migration(services, draft, bundle)
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
@@ -148,13 +147,23 @@ async def _keep_written_data(
     return await make_draft() if is_amended else draft
 
 
-async def _keep_container_data(services: AppComponents, caller: Caller, draft: Draft, emit: Emit[DeployLine]) -> bool:
-    """Start a container's new volumes with its files. Return whether that has changed the draft's base."""
+async def _with_images(
+    services: AppComponents,
+    caller: Caller,
+    draft: Draft,
+    make_draft: Callable[[], Awaitable[Draft]],
+    images: ReleaseImages,
+    emit: Emit[DeployLine],
+) -> Draft:
+    """Complete a container's draft. Its new volumes are then known, and get the files of the running release."""
     from daemon.deploys.steps.container_data import keep_container_data
 
+    draft = await images.complete(draft)
     await keep_container_data(services, caller, draft, emit)
     base = draft.base
-    return base is not None and services.ledger.state.releases.get((base.app, base.number)) != base
+    if base is not None and services.ledger.state.releases.get((base.app, base.number)) != base:
+        return await images.complete(await make_draft())
+    return draft
 
 
 async def _guard_migration(services: AppComponents, draft: Draft, bundle: str | None) -> Draft:

@@ -24,13 +24,17 @@ class LevelGate:
         """Take the mesh's level from this function. It is called only when a new format is about to be encoded."""
         self._read_level = read_level
 
+    def allows(self, level: int) -> bool:
+        """Return whether this level's formats may be used. It is for those that do not pass through a codec."""
+        current = self._read_level()
+        return current is None or current >= level
+
     def require(self, level: int) -> None:
         """Raise UpgradeNeeded if the mesh is below this level."""
-        current = self._read_level()
-        if current is not None and current < level:
+        if not self.allows(level):
             raise UpgradeNeeded(
                 "this feature is unavailable until every trusted node is upgraded",
-                why=f"it needs feature level {level}, and the mesh is at {current}",
+                why=f"it needs feature level {level}, and the mesh is at {self._read_level()}",
                 hint="finish the upgrade; `freecloud status` names the nodes that hold it back",
             )
 

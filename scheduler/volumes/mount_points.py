@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from mesh.errors import UnavailableError
+from mesh.levels import GATE
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import MOUNTS_RECORD, read_mounts, user_of
 from scheduler.manifest.manifest import VolumeSpec
@@ -24,6 +25,9 @@ from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Bind, Launch
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.volumes.links import checked_path
+
+MOUNTS_LEVEL = 31
+"""Below this feature level the node may return to the previous release, which starts apps only with its own links."""
 
 
 def place_volumes(
@@ -38,7 +42,7 @@ def place_volumes(
     owner, record = sandbox.owner_of(user_of(plan)), work.with_name(MOUNTS_RECORD)
     specs = [spec for spec in plan.volumes if not spec.is_merged]
     are_links_in_use = not record.exists() and any(folder.parent == work.parent for folder in running)
-    if sandbox.fixed_paths is None or are_links_in_use:
+    if sandbox.fixed_paths is None or are_links_in_use or not GATE.allows(MOUNTS_LEVEL):
         record.unlink(missing_ok=True)
         for spec in specs:
             link_volume(work, spec, contents[spec.name], owner)

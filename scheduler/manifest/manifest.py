@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
-from mesh.errors import UsageError
+from mesh.errors import UpgradeNeeded, UsageError
 from mesh.versioned import Codec
 from scheduler.manifest.container_spec import MEMORY_LIMIT_BYTES, Container
 from scheduler.manifest.folder_spec import HostFolder
@@ -537,8 +537,11 @@ def show_duration(seconds: float) -> str:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Encode a manifest for a release."""
-    return MANIFEST.encode(manifest)
+    """Encode a manifest for a release. During an upgrade, `volumes: {}` is stored as the previous release stored it."""
+    try:
+        return MANIFEST.encode(manifest)
+    except UpgradeNeeded:
+        return MANIFEST.encode(replace(manifest, discards_files=False))
 
 
 @lru_cache(maxsize=16 * 1024)  # every look at the cluster decodes every release of the ledger

@@ -82,7 +82,9 @@ class Keeper:
         await self.check_home(plan.app, data)
         manifest, record = self._manifest(plan.app), self._core.ledger.state.volumes.apps.get(plan.app)
         added = await self._volumes_for(data, plan, folder, manifest.volumes)
-        needed = [each for each in with_added(manifest, added).volumes if any(covers(each, path) for path in data)]
+        amended = with_added(manifest, added)
+        encode_manifest(amended)  # during an upgrade this fails, and must do so before the files have left the folder
+        needed = [each for each in amended.volumes if any(covers(each, path) for path in data)]
         own = [each for each in plan.volumes if record is not None and record.volume(each.name) is not None]
         plan = replace(plan, volumes=with_added(replace(manifest, volumes=tuple(own)), needed).volumes)
         sandbox = self._runner.context.sandbox

@@ -14,6 +14,7 @@ from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.processes import process_apps
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.written_data import check_replicas_may_end
 from daemon.deploys.views.apps import app_document
 from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import AppRemoved, RemovalEffects
@@ -60,6 +61,7 @@ async def prepare_removals(services: AppComponents, names: Sequence[str]) -> lis
     previews = [describe_removal(services, name, along_with=names) for name in names]  # a refusal changes nothing
     for preview in previews:
         for app in (preview["name"], *preview["effects"].get("processes", ())):
+            await check_replicas_may_end(services, app)
             await services.volumes.written.keep_if_possible(app)
     await services.ledger.read_barrier(deadline=change_deadline(services))
     return await describe_removals(services, names)

@@ -7,6 +7,7 @@ import trio
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
 from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.written_data import check_replicas_may_end
 from daemon.deploys.views.apps import app_summary
 from daemon.documents.apps import AppStopped
 
@@ -15,6 +16,7 @@ EXIT_WAIT_S = 15.0
 
 
 async def stop(services: AppComponents, name: str) -> AppStopped:
+    await check_replicas_may_end(services, name)
     is_changed = await services.scheduler.switch(name, stop=True, deadline=change_deadline(services))
     summary = app_summary(services, name)
     stopping = await wait_for_exit(services, name, EXIT_WAIT_S)

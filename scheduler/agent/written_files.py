@@ -126,7 +126,11 @@ def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) ->
     """Look at a replica's folder, apart from the excluded paths, which are its volumes and shared folders."""
     if "." in excluded:
         return WrittenFiles()
-    written = written_below(work, inventory, ".", excluded)
+    return classify(work, inventory, written_below(work, inventory, ".", excluded))
+
+
+def classify(work: Path, inventory: Inventory, written: Files) -> WrittenFiles:
+    """Tell the data among written files. Only those that the release ships too are read in `work`."""
     changes = {path: status for path, status in written.items() if not file_kinds.is_disposable(path)}
     for path in _generated_assets(changes, inventory):
         del changes[path]

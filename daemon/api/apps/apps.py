@@ -20,6 +20,7 @@ from daemon.deploys.restarts import follow_restarts
 from daemon.deploys.steps.domains import check_domains
 from daemon.deploys.steps.ownership import check_same_project, claim_in
 from daemon.deploys.steps.rollouts import survival_if_relevant
+from daemon.deploys.steps.written_data import check_replicas_may_end
 from daemon.deploys.stopping import stop
 from daemon.deploys.views.apps import app_document, app_summary
 from daemon.deploys.views.runs import run_documents
@@ -154,6 +155,8 @@ async def take_bundle(call: Call) -> Bundle:
 
 async def scale_app(call: Call) -> Scaled:
     wanted = await json_of(call, SCALE)
+    if wanted["replicas"] < len(call.services.volumes.written.replicas_of(call.path("name"))):
+        await check_replicas_may_end(call.services, call.path("name"))
     if wanted["replicas"] > 1:
         await call.services.volumes.written.keep_if_possible(call.path("name"))
     deadline = change_deadline(call.services)
@@ -188,6 +191,7 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
     services, indexes = call.services, dict[str, int]()
     for app in (name, *process_apps(services.ledger.state, name)):  # they share its secrets
         if app == name or not services.ledger.state.runs.is_stopped(app):
+            await check_replicas_may_end(services, app)
             await services.volumes.written.keep_if_possible(app)
             indexes[app] = await services.scheduler.restart(app, deadline=change_deadline(services))
     return Lines(lambda emit: follow_restarts(call.services, indexes, emit))

@@ -20,6 +20,7 @@ from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.restarts import follow_restart
 from daemon.deploys.steps.rollouts import follow_release
 from daemon.deploys.steps.serving import why_unhealthy
+from daemon.deploys.steps.written_data import check_replicas_may_end
 from daemon.deploys.stopping import stop, wait_for_exit
 from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.apps import DeployLine, RestartLine
@@ -110,6 +111,7 @@ class _Switch:
         if (known := services.ledger.state.apps.get(app)) and known.state is ReleaseState.ROLLING:
             await follow_release(services, app, known.current, relay)  # it was deployed while it was stopped
         elif self._action == "restart" and not was_stopped and known and known.replicas:
+            await check_replicas_may_end(services, app)
             index = await services.scheduler.restart(app, deadline=change_deadline(services))
             await follow_restart(services, app, index, relay)
         else:

@@ -6,13 +6,18 @@ from collections.abc import Sequence
 
 from consensus.ledger.records import Assignment
 from daemon.apps.volumes.messages import KeptFiles
+from daemon.apps.volumes.written_data import NAME_CHARACTERS_MAX, NAMES_MAX
 from daemon.cluster.remote_errors import by_name
 from daemon.deploys.components import AppComponents
-from mesh.errors import FreecloudError, RefusedError, UnavailableError, UpgradeNeeded
+from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError, UnavailableError, UpgradeNeeded
+from mesh.levels import GATE
 from mesh.names import NodeId
 from scheduler.manifest.found_volumes import volume_obstacle
 from scheduler.manifest.manifest import Manifest, VolumeSpec
 from scheduler.planning.scaling import replicas_at_first
+
+KEEPING_LEVEL = 31
+"""The feature level from which nodes report an app's data and add volumes for it."""
 
 
 async def keep_written_data(
@@ -27,7 +32,7 @@ async def keep_written_data(
         node: Look only at the replicas there.
 
     Raises:
-        RefusedError: There is such data, and the app cannot have a volume.
+        RefusedError: There is such data, and the app cannot have a volume, or none until an upgrade is finished.
     """
     known = services.ledger.state.apps.get(app)
     replicas = [each for each in services.volumes.written.replicas_of(app) if node in (None, each.node)]
@@ -37,6 +42,8 @@ async def keep_written_data(
     manifest = successor or current
     if manifest.discards_files:
         return []
+    if not GATE.allows(KEEPING_LEVEL):
+        return await _refuse_data(services, replicas)
     count = known.replicas if successor is None else replicas_at_first(known, successor, current)
     obstacle, notices = volume_obstacle(manifest, count), list[str]()
     if not obstacle:
@@ -52,6 +59,39 @@ async def keep_written_data(
     return notices
 
 
+async def check_replicas_may_end(services: AppComponents, app: str) -> None:
+    """Refuse to end the replicas of an app with data during an upgrade, when the nodes cannot keep it for the app."""
+    if not GATE.allows(KEEPING_LEVEL):
+        await _refuse_data(services, services.volumes.written.replicas_of(app))
+
+
+async def _refuse_data(services: AppComponents, replicas: Sequence[Assignment]) -> list[str]:
+    """Raise UpgradeNeeded if a replica has written data. Return a warning for each one that cannot be checked."""
+    from daemon.apps.volumes.upgrade_look import find_data
+
+    notices = []
+    for replica in replicas:
+        try:
+            data = await find_data(services, services.runner, replica)
+        except (MissingError, UnavailableError) as error:
+            notices.append(_unchecked(services, replica, error))
+            continue
+        except (FailedError, OSError) as error:
+            raise _unfinished(f"replica {replica.replica_id} may have data that no volume keeps: {error}") from error
+        if data:
+            names = tuple(ascii(path[:NAME_CHARACTERS_MAX]) for path in data[:NAMES_MAX])
+            raise _unfinished(_has_written(replica, KeptFiles(names=names, count=len(data))))
+    return notices
+
+
+def _unfinished(what: str) -> UpgradeNeeded:
+    return UpgradeNeeded(
+        what,
+        why="the nodes cannot keep it for the app until every trusted node is upgraded",
+        hint="finish the upgrade; `freecloud status` names the nodes that hold it back",
+    )
+
+
 def _new_volumes(manifest: Manifest, current: Manifest) -> list[VolumeSpec]:
     if manifest.container is not None:
         return []
@@ -64,17 +104,25 @@ async def _ask(
     """Ask about one replica, and only look if `wanted` is None. A silent node keeps the files when the replica ends."""
     try:
         return await services.volumes.written.ask(replica, may_keep=wanted is not None, wanted=wanted or ())
-    except (UnavailableError, UpgradeNeeded) as error:
-        cause = by_name(services, error).what
-        notices.append(f"warning: cannot check which files replica {replica.replica_id} has written: {cause}")
+    except UnavailableError as error:
+        notices.append(_unchecked(services, replica, error))
         return KeptFiles()
     except FreecloudError as error:
         raise by_name(services, error) from error
 
 
+def _unchecked(services: AppComponents, replica: Assignment, error: FreecloudError) -> str:
+    cause = by_name(services, error).what
+    return f"warning: cannot check which files replica {replica.replica_id} has written: {cause}"
+
+
+def _has_written(replica: Assignment, found: KeptFiles) -> str:
+    return f"replica {replica.replica_id} has written data that no volume keeps: {_names(found)}"
+
+
 def _refusal(app: str, replica: Assignment, found: KeptFiles, obstacle: str) -> RefusedError:
     return RefusedError(
-        f"replica {replica.replica_id} has written data that no volume keeps: {_names(found)}",
+        _has_written(replica, found),
         why=obstacle,
         hint=(
             f"to keep it, run {app} as one replica on a trusted node; "

@@ -311,9 +311,9 @@ class Replica:
 
     def _take_new_volumes(self) -> None:
         """Follow the release if it has gained volumes for the data in this folder."""
-        volumes = self._around.current_plan(self.plan).volumes
-        if volumes != self.plan.volumes:
-            self.plan, self._flooded = replace(self.plan, volumes=volumes), False
+        current = self._around.current_plan(self.plan)
+        if (current.volumes, current.shared_mounts) != (self.plan.volumes, self.plan.shared_mounts):
+            self.plan, self._flooded = replace(self.plan, volumes=current.volumes, container=current.container), False
             self._front_end = FrontEnd(self.plan, self._around, self._folder)
             self._limits = RunLimits(self.plan, self._around, self._folder, self._front_end, self._note)
             self._tell(ReplicaHealth.STARTING, "preparing its new volumes")

@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 
 from mesh.errors import UsageError
+from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, Manifest, VolumeSpec
 from scheduler.manifest.volumes import with_specs
 
@@ -89,8 +90,17 @@ def unkept_paths(manifest: Manifest, declared: Iterable[str], replicas: int) -> 
     return _uncovered(manifest, declared), why
 
 
-def with_carried(manifest: Manifest, added: Sequence[VolumeSpec]) -> Manifest:
-    """Add volumes to a container's stored release. They start with its files, and later releases inherit them."""
+def with_carried(manifest: Manifest, added: Sequence[VolumeSpec], mounts: Sequence[SharedMount] = ()) -> Manifest:
+    """Add volumes that start with a container's files to its stored release. Later releases inherit its own.
+
+    Args:
+        mounts: Those of another app. This release can write to them, as it could to its layer.
+    """
+    assert manifest.container is not None
+    by_path = {each.path: each for each in manifest.container.mounts}
+    by_path |= {each.path: replace(each, read_only=False) for each in mounts}
+    container = replace(manifest.container, mounts=tuple(by_path[path] for path in sorted(by_path)))
+    manifest = replace(manifest, container=container)
     new = [replace(each, is_found=True, failover_s=manifest.failover_s) for each in added]
     names, paths = {each.name for each in new}, {each.path for each in new}
     kept = [each for each in manifest.volumes if each.name not in names and each.path not in paths]

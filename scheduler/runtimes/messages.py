@@ -9,7 +9,7 @@ from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
-from scheduler.manifest.container_spec import Container
+from scheduler.manifest.container_spec import Container, SharedMount
 from scheduler.manifest.folder_spec import HostFolder, any_writable
 from scheduler.manifest.listening_spec import Listening
 from scheduler.manifest.manifest import (
@@ -163,6 +163,11 @@ class ReplicaPlan:
     def volume_app(self) -> str:
         """The app whose volumes this replica has or mounts, or ""."""
         return self.app if self.volumes else "" if self.container is None else self.container.mounted_app
+
+    @property
+    def shared_mounts(self) -> tuple[SharedMount, ...]:
+        """A container's `mounts`."""
+        return () if self.container is None else self.container.mounts
 
     @property
     def has_build(self) -> bool:

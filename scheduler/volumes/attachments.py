@@ -194,10 +194,10 @@ class Attachments:
 
     def _new(self, plan: ReplicaPlan) -> list[str]:
         """Return the volumes that a run must create. A container's inner ones come first, and so take their files."""
-        record, mounts = self._record(plan.volume_app), plan.container.mounts if plan.container else ()
-        names = sorted({*(spec.name for spec in plan.volumes), *(mount.volume for mount in mounts)})
+        record = self._record(plan.volume_app)
+        names = sorted({*(spec.name for spec in plan.volumes), *(mount.volume for mount in plan.shared_mounts)})
         if plan.container is not None:
-            depths = {spec.name: spec.path.count("/") for spec in plan.volumes}
+            depths = {mount.volume: mount.path.count("/") for mount in reversed(mounts_of(plan))}
             names.sort(key=lambda name: -depths.get(name, 0))
         return [name for name in names if record is None or record.volume(name) is None]
 
@@ -218,12 +218,13 @@ class Attachments:
         seen = await self._contents.find_seen(plan, work, path, {name: each.content for name, each in places.items()})
         return seen, Written.NOTHING if seen is None else await self._contents.look(plan, seen)
 
-    async def _create_from_container(self, plan: ReplicaPlan, work: Path, spec: VolumeSpec) -> bool:
+    async def _create_from_container(self, plan: ReplicaPlan, work: Path, name: str) -> bool:
         """Create a volume from what a stopped container has at its path. Return False if it has written nothing."""
-        seen, written = await self.written_at(plan, work, spec.path)
+        path = next(each.path for each in mounts_of(plan) if each.volume == name)
+        seen, written = await self.written_at(plan, work, path)
         if seen is None or written is Written.NOTHING:
             return False
-        place = Place(self.folders(plan.app), spec.name, secrets.token_hex(8))
+        place = Place(self.folders(plan.volume_app), name, secrets.token_hex(8))
         try:
             await self._contents.make_empty(place, has_owners=True)
             await self._contents.carry(place, seen)
@@ -277,8 +278,8 @@ class Attachments:
         if request.work is None and (plan.container is None or request.role == "exec"):
             raise UnavailableError(f"volume {name} of {app} was removed")
         spec = next((each for each in plan.volumes if each.name == name), UNNAMED)
-        may_carry = plan.container is not None and spec.is_found
-        if may_carry and request.work is not None and await self._create_from_container(plan, request.work, spec):
+        may_carry = plan.container is not None and (spec.is_found or app != plan.app)
+        if may_carry and request.work is not None and await self._create_from_container(plan, request.work, name):
             return
         sources = self._sources(app, spec)
         if missing := [each.name for each, folder in sources.items() if not folder.is_dir()]:
@@ -422,7 +423,7 @@ class Attachments:
         Raises:
             ConflictError: The app's volumes are on another node, or an operation holds them.
         """
-        app = plan.app
+        app = plan.volume_app or plan.app
         async with self.locks[app]:
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
             plan = await self._with_mixed_folders(plan, work.parent)

@@ -117,7 +117,8 @@ def test_a_container_goes_on_with_its_files_if_they_cannot_be_copied(mesh, tmp_p
 
 @pytest.mark.nightly
 @pytest.mark.skipif(bool(registry.missing()), reason=str(registry.missing()))
-def test_a_compose_services_new_named_volume_starts_with_its_files(mesh, tmp_path):
+@pytest.mark.parametrize("owner", ["db", "admin"])
+def test_a_compose_services_new_named_volume_starts_with_its_files(mesh, tmp_path, owner):
     images.make_image(tmp_path / "seeded", files=SEED)
     (project := tmp_path / "shop").mkdir()
     with registry.registry(tmp_path / "registry", password=False) as store:
@@ -128,9 +129,11 @@ def test_a_compose_services_new_named_volume_starts_with_its_files(mesh, tmp_pat
         run(node, "deploy", str(project))
         expected = inside(node, "shop-db", f"{WRITE}; {LIST}")
         service["volumes"] = ["data:/data"]
-        (project / "compose.yaml").write_text(json.dumps({"services": {"db": service}, "volumes": {"data": {}}}))
+        services = {"db": service, owner: service}
+        (project / "compose.yaml").write_text(json.dumps({"services": services, "volumes": {"data": {}}}))
         run(node, "deploy", str(project))
-        assert healthy(node, "shop-db", LIST) == expected
+        assert [healthy(node, f"shop-{name}", LIST) for name in ("db", owner)] == [expected] * 2
+        assert [each["app"] for each in run_volumes(node, "list")["volumes"]] == [f"shop-{owner}"]
 
 
 @pytest.mark.nightly

@@ -179,11 +179,15 @@ class Keeper:
                 await wait(trio.current_time() + CHECK_EVERY_S)
 
     def _lacks_volumes(self, replica: Replica) -> bool:
-        return not replica.retiring and self._runner.context.current_plan(replica.plan).volumes != replica.plan.volumes
+        if replica.retiring:
+            return False
+        plan, current = replica.plan, self._runner.context.current_plan(replica.plan)
+        return (current.volumes, current.shared_mounts) != (plan.volumes, plan.shared_mounts)
 
     def _has_folders(self, plan: ReplicaPlan) -> bool:
-        record = self._core.ledger.state.volumes.apps.get(plan.app)
-        return record is not None and all(record.volume(each.name) is not None for each in plan.volumes)
+        record = self._core.ledger.state.volumes.apps.get(plan.volume_app)
+        names = [*(each.name for each in plan.volumes), *(each.volume for each in plan.shared_mounts)]
+        return record is not None and all(record.volume(name) is not None for name in names)
 
     def _manifest(self, app: str) -> Manifest:
         state = self._core.ledger.state

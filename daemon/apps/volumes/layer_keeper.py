@@ -17,16 +17,17 @@ import trio
 from consensus.ledger.ledger_entries import AmendRelease
 from consensus.ledger.records import Release
 from daemon.apps.volumes.context import LEDGER_S
-from daemon.apps.volumes.keeper import Keeper, describe
-from daemon.apps.volumes.messages import LayerFiles
+from daemon.apps.volumes.keeper import Keeper
+from daemon.apps.volumes.messages import KeepLayer, LayerFiles
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaRemark
 from mesh.errors import ConflictError, FailedError, FreecloudError
 from scheduler.agent.replica import Replica
 from scheduler.agent.runner import Runner
+from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.image_volumes import with_carried
-from scheduler.manifest.manifest import VolumeSpec, decode_manifest, encode_manifest
+from scheduler.manifest.manifest import decode_manifest, encode_manifest
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.volumes.attachments import Attachments
 from scheduler.volumes.seen_files import Written
@@ -58,30 +59,31 @@ class LayerKeeper:
                         with_data.add(path)
         return LayerFiles(len(layers), tuple(sorted(changed)), tuple(sorted(with_data)))
 
-    async def carry(self, app: str, wanted: Sequence[VolumeSpec]) -> None:
-        """Create these volumes from the app's only container. If that fails, the app goes on without them.
+    async def carry(self, request: KeepLayer) -> None:
+        """Create the requested volumes from the app's only container. If that fails, the app goes on without them.
 
         Raises:
             ConflictError: The app's replicas have changed since the caller looked.
             FailedError: The volumes cannot be on this node, or the files cannot be copied.
         """
+        app, mounts = request.app, mounts_in(request)
         async with self._locks[app]:
-            await self._keeper.check_home(app, [each.path for each in wanted])
+            await self._keeper.check_home(mounts[0].app, [each.path for each in mounts])
             async with self._layers(app) as layers:
                 plan, _ = _only(app, layers)
             state = self._core.ledger.state
             numbers = {plan.release, state.apps[app].current} if app in state.apps else set()
             releases = [state.releases[app, number] for number in sorted(numbers, reverse=True)]
-            await self._amend(releases, wanted)
+            await self._amend(releases, request)
             try:
                 await self._create(plan)
             except FreecloudError:
-                await self._take_back(plan, releases, wanted)
+                await self._take_back(plan, releases, request)
                 raise
-            if self._created(app, wanted) != list(wanted):
+            if self._created(request) != request:
                 raise _changed(app)
-            for spec in wanted:
-                self._core.events.add("volume.added", describe(app, replace(spec, is_found=False)))
+            for mount in mounts:
+                self._core.events.add("volume.added", describe(app, mount))
 
     @asynccontextmanager
     async def _layers(self, app: str) -> AsyncIterator[list[tuple[ReplicaPlan, Path]]]:
@@ -117,32 +119,47 @@ class LayerKeeper:
             if self._restartable(plan) is not None or (plan.app, plan.release) not in self._core.ledger.state.releases:
                 raise _changed(plan.app)
             manifest = decode_manifest(self._core.ledger.state.releases[plan.app, plan.release].manifest)
-            await self._attachments.take_over(replace(plan, volumes=manifest.volumes), work)
+            amended = replace(plan, volumes=manifest.volumes, container=manifest.container)
+            await self._attachments.take_over(amended, work)
 
-    async def _amend(self, releases: Sequence[Release], added: Sequence[VolumeSpec]) -> None:
+    async def _amend(self, releases: Sequence[Release], added: KeepLayer) -> None:
         """Store these releases as they were, with these volumes added."""
         ledger = self._core.ledger
         for release in releases:
             manifest = decode_manifest(release.manifest)
             if manifest.container is None:
                 continue
-            amended = encode_manifest(with_carried(manifest, added)) if added else release.manifest
+            amended = release.manifest
+            if mounts_in(added):
+                amended = encode_manifest(with_carried(manifest, added.wanted, added.mounts))
             entry = AmendRelease(release.app, release.number, release.created_ms, amended)
             deadline = deadline_in(LEDGER_S)
             committed = await ledger.propose(entry, deadline=deadline)
             await ledger.wait_index(committed.index, deadline=deadline)
 
-    async def _take_back(self, plan: ReplicaPlan, releases: Sequence[Release], wanted: Sequence[VolumeSpec]) -> None:
+    async def _take_back(self, plan: ReplicaPlan, releases: Sequence[Release], request: KeepLayer) -> None:
         """Remove the volumes that could not be created from the releases, so that the container runs again."""
-        async with self._attachments.locks[plan.app]:
+        async with self._attachments.locks[mounts_in(request)[0].app]:
             await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
-            await self._amend(releases, self._created(plan.app, wanted))
+            await self._amend(releases, self._created(request))
             if (replica := self._restartable(plan)) is not None and replica.run_facts is None:
                 await replica.restart_in_place()
 
-    def _created(self, app: str, wanted: Sequence[VolumeSpec]) -> list[VolumeSpec]:
-        record = self._core.ledger.state.volumes.apps.get(app)
-        return [each for each in wanted if record is not None and record.volume(each.name) is not None]
+    def _created(self, request: KeepLayer) -> KeepLayer:
+        """Return the part of a request whose volumes exist."""
+        record = self._core.ledger.state.volumes.apps.get(mounts_in(request)[0].app)
+        names = [] if record is None else [each.name for each in record.volumes]
+        wanted = tuple(each for each in request.wanted if each.name in names)
+        return replace(request, wanted=wanted, mounts=tuple(each for each in request.mounts if each.volume in names))
+
+
+def mounts_in(request: KeepLayer) -> list[SharedMount]:
+    """Return where the container gets the volumes that a request creates. They all belong to one app."""
+    return [*(SharedMount(each.path, request.app, each.name) for each in request.wanted), *request.mounts]
+
+
+def describe(app: str, mount: SharedMount) -> str:
+    return f"the volume {mount.app}/{mount.volume} starts with the files that {app} has at {mount.path}"
 
 
 def _only(app: str, layers: Sequence[tuple[ReplicaPlan, Path]]) -> tuple[ReplicaPlan, Path]:

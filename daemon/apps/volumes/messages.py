@@ -9,6 +9,7 @@ from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
+from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.manifest import VolumeSpec
 
 PIECE_BYTES = 64 * 1024
@@ -72,6 +73,7 @@ class KeepLayer:
     app: str
     paths: tuple[str, ...] = ()  # to look at
     wanted: tuple[VolumeSpec, ...] = ()  # to create instead, from the node's only container
+    mounts: tuple[SharedMount, ...] = ()  # likewise, for the new volumes of one other app
 
 
 @FILE_MESSAGES.message("volumes.layer-files", level=31)

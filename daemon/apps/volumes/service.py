@@ -170,8 +170,8 @@ class VolumeService:
             from daemon.apps.volumes.layer_keeper import LayerKeeper
 
             self._layer_keeper = LayerKeeper(self._core, self._runner, self._node.context.attachments)
-        if request.wanted:
-            await self._layer_keeper.carry(request.app, request.wanted)
+        if request.wanted or request.mounts:
+            await self._layer_keeper.carry(request)
         else:
             yield await self._layer_keeper.look(request.app, request.paths)
 

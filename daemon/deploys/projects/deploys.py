@@ -26,6 +26,7 @@ from daemon.deploys.projects.switching import start_service
 from daemon.deploys.removal import remove_app
 from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.consent import require_consent
+from daemon.deploys.steps.container_data import keep_container_data
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.serving import why_down
 from daemon.deploys.views.replica_remarks import remarks_of
@@ -122,6 +123,7 @@ class _ProjectDeploy:
         for each in prepared.values():
             await reclaim_secrets(self._services, each.planned.app)
         await self._import_folders(prepared)
+        await self._keep_written_data(prepared)
         await self._prune([app for app in checked.orphans if any(each.giver == app for each in checked.handovers)])
         is_healthy = await self._release_all(checked, prepared)
         await self._remember(checked)
@@ -197,6 +199,15 @@ class _ProjectDeploy:
                 self._report.notes.append(
                     f"imported {wanted.folder} into the volume {volume}; the folder is not read again"
                 )
+
+    async def _keep_written_data(self, prepared: dict[str, Prepared]) -> None:
+        """Fill the new volumes from the containers, before the release of any service can create them empty."""
+        for service, each in prepared.items():
+            state = self._services.ledger.state
+            if each.is_changed and (app := state.apps.get(each.planned.app)) is not None:
+                base, emit = state.releases[app.name, app.current], self._emit_for(service)
+                # The service's release looks again, and shows the warnings.
+                await keep_container_data(self._services, self._caller, each.manifest, base, emit)
 
     async def _prune(self, apps: list[str]) -> None:
         for app in apps:

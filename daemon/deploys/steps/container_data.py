@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from daemon.apps.volumes.messages import KEEP_LAYER, KeepLayer, LayerFiles
 from daemon.apps.volumes.written_data import ANSWER_S, KEEP_S
 from daemon.base.clock import deadline_in
@@ -27,30 +27,34 @@ from scheduler.manifest.image_volumes import unkept_paths, volume_name
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.scaling import replicas_after
 
-if TYPE_CHECKING:
-    from scheduler.manifest.drafts import Draft
 
+async def keep_container_data(
+    services: AppComponents, caller: Caller, manifest: Manifest, base: Release | None, emit: Emit[DeployLine]
+) -> list[str]:
+    """Carry an app's files into the new volumes of its next release, which has its images. Return warnings.
 
-async def keep_container_data(services: AppComponents, caller: Caller, draft: Draft, emit: Emit[DeployLine]) -> None:
-    """Carry the app's files into the new volumes of a draft that has its images. This may change its base.
+    Args:
+        base: The app's current release, which this may change.
 
     Raises:
         RefusedError: The release would hide data, or cannot keep a `VOLUME`, and the owner has not agreed to that.
     """
-    manifest, state = draft.manifest, services.ledger.state
+    state = services.ledger.state
     assert manifest.container is not None
     app, config = manifest.name, await services.images.store.config(manifest.container.images[0].digest)
     unkept, obstacle = unkept_paths(manifest, config.volumes, replicas_after(state.apps.get(app), manifest))
-    if draft.base is None:
+    if base is None:
         if not manifest.container.project:  # a compose file's plan names them
             _check_unkept(caller, manifest, [path for path in unkept if not is_disposable(f"{path[1:]}/-")], obstacle)
-        return
-    before = decode_manifest(draft.base.manifest)
+        return []
+    before = decode_manifest(base.manifest)
     mounts = new_mounts(state, before, manifest)
     if before.container is None or not (mounts or unkept):
-        return
+        return []
     found, failures = await _look(services, app, [*(each.path for each in mounts), *unkept])
-    containers = sum(each.containers for each in found.values()) + len(failures)
+    containers = list(failures)
+    for node, files in found.items():
+        containers += [node] * files.containers
     with_data = {path for each in found.values() for path in each.with_data}
     _check_unkept(caller, manifest, [path for path in unkept if path in with_data], obstacle)
     obstacles = {each.path: carrying_obstacle(state, before, manifest, each, containers) for each in mounts}
@@ -61,12 +65,13 @@ async def keep_container_data(services: AppComponents, caller: Caller, draft: Dr
     if hidden and not before.discards_files and not caller.may_detach_data:
         hint = "consent with --detach-data (API: detach_data); `freecloud volumes list` then shows the set-aside files"
         raise RefusedError("the release would leave data behind", why="; ".join(hidden), hint=hint, code=DETACHES_DATA)
-    warnings = [f"warning: cannot check which files {app} has written: {each.what}" for each in failures.values()]
-    warnings += [f"warning: no volume keeps the image's VOLUME {path}, because {obstacle}" for path in unkept]
-    if warnings:
-        await emit(deploy_line(app, None, "checking the files that the app has written", output=warnings))
     for node, files in found.items():
-        await _carry(services, manifest, node, [path for path in files.changed if obstacles.get(path) == ""], emit)
+        # A container's logs alone do not decide what a volume that others share starts with.
+        written = [each for each in mounts if each.path in (files.changed if each.app == app else files.with_data)]
+        if carried := [each for each in written if not obstacles[each.path]]:
+            await _carry(services, manifest, node, carried, emit)
+    warnings = [f"warning: cannot check which files {app} has written: {each.what}" for each in failures.values()]
+    return warnings + [f"warning: no volume keeps the image's VOLUME {path}, because {obstacle}" for path in unkept]
 
 
 def new_mounts(state: LedgerState, before: Manifest, after: Manifest) -> list[SharedMount]:
@@ -76,18 +81,29 @@ def new_mounts(state: LedgerState, before: Manifest, after: Manifest) -> list[Sh
 
 
 def carrying_obstacle(
-    state: LedgerState, before: Manifest, after: Manifest, mount: SharedMount, containers: int
+    state: LedgerState, before: Manifest, after: Manifest, mount: SharedMount, containers: Sequence[NodeId]
 ) -> str:
-    """Say why a mount cannot start with the files that the app has at its path, or return ""."""
-    volume = f"{mount.app}/{mount.volume}"
+    """Say why a mount cannot start with the files that the app has at its path, or return "".
+
+    Args:
+        containers: The node of each of the app's containers.
+    """
+    volume, record = f"{mount.app}/{mount.volume}", state.volumes.apps.get(mount.app)
     if _exists(state, mount):
         return f"the volume {volume} exists already, and would hide it"
-    if not any((each.name, each.path) == (mount.volume, mount.path) for each in after.volumes):
-        return f"only an entry of its own `volumes` can start with it, which the mount of {volume} is not"
-    if before.volume_app not in ("", before.name):
-        return f"it cannot get the volume {volume} while it mounts those of {before.volume_app}"
-    if containers > 1:
-        return f"the volume {volume} cannot start with the files of {containers} replicas"
+    if mount.app == after.name:
+        main = next(each.path for each in after.volumes if each.name == mount.volume)
+    else:
+        main = next(each.path for each in _mounts(after) if each.volume == mount.volume)
+    if mount.path != main:
+        return f"that is only a further mount of the volume {volume}"
+    if before.volume_app not in ("", mount.app):
+        return f"it cannot get the volume {volume} while it has those of {before.volume_app}"
+    if len(containers) > 1:
+        return f"the volume {volume} cannot start with the files of {len(containers)} replicas"
+    if record is not None and containers and record.node != containers[0]:
+        move = f"`freecloud volumes move {mount.app} {state.members[containers[0]].name}`"
+        return f"the volumes of {mount.app} are on another node; {move} lets the new one start with it"
     return ""
 
 
@@ -157,20 +173,20 @@ def _unchecked(app: str, mounts: Sequence[SharedMount], failures: Iterable[Freec
 
 
 async def _carry(
-    services: AppComponents, manifest: Manifest, node: NodeId, paths: Sequence[str], emit: Emit[DeployLine]
+    services: AppComponents, manifest: Manifest, node: NodeId, mounts: Sequence[SharedMount], emit: Emit[DeployLine]
 ) -> None:
-    app, wanted = manifest.name, tuple(each for each in manifest.volumes if each.path in paths)
-    if not wanted:
-        return
-    text = "keeping the files that the app has written"
+    from daemon.apps.volumes.layer_keeper import describe
+
+    app, text = manifest.name, "keeping the files that the app has written"
+    wanted = tuple(each for each in manifest.volumes if SharedMount(each.path, app, each.name) in mounts)
+    request = KeepLayer(app, wanted=wanted, mounts=tuple(each for each in mounts if each.app != app))
     await emit(deploy_line(app, None, text))
     try:
-        await _ask(services, node, KeepLayer(app, wanted=wanted))
+        await _ask(services, node, request)
     except FreecloudError as error:
         raise by_name(services, error) from error
     await services.ledger.read_barrier(deadline=deadline_in(ANSWER_S))
-    lines = [f"the volume {app}/{each.name} starts with the files that {app} has at {each.path}" for each in wanted]
-    await emit(deploy_line(app, None, text, output=lines))
+    await emit(deploy_line(app, None, text, output=[describe(app, each) for each in mounts]))
 
 
 async def _ask(services: AppComponents, node: NodeId, request: KeepLayer) -> LayerFiles:

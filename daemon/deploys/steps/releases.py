@@ -159,8 +159,11 @@ async def _with_images(
     from daemon.deploys.steps.container_data import keep_container_data
 
     draft = await images.complete(draft)
-    await keep_container_data(services, caller, draft, emit)
     base = draft.base
+    if warnings := await keep_container_data(services, caller, draft.manifest, base, emit):
+        await emit(
+            deploy_line(draft.manifest.name, None, "checking the files that the app has written", output=warnings)
+        )
     if base is not None and services.ledger.state.releases.get((base.app, base.number)) != base:
         return await images.complete(await make_draft())
     return draft

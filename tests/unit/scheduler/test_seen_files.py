@@ -60,14 +60,17 @@ def test_logs_are_no_data_and_mount_points_no_changes(tmp_path, name, text, expe
         ("", "volumes: {new: /data}", 2, "the files of 2 replicas"),
         ("volumes: {old: /old}", "volumes: {old: /data}", 1, "web/old exists already"),
         ("", "mounts: {/data: php/old}", 1, "php/old exists already"),
-        ("", "mounts: {/data: php/new}", 1, "its own `volumes`"),
-        ("mounts: {/old: php/old}", "volumes: {new: /data}", 1, "mounts those of php"),
+        ("", "mounts: {/data: 'php/new:ro'}", 1, ""),
+        ("", "mounts: {/data: far/new}", 1, "`freecloud volumes move far n1`"),
+        ("", "volumes: {new: none}\nmounts: {/data: web/new}", 1, "a further mount"),
+        ("mounts: {/old: php/old}", "volumes: {new: /data}", 1, "has those of php"),
     ],
 )
 def test_a_mount_that_cannot_start_with_the_files_has_a_reason(before, after, containers, expected):
     records = {app: AppVolumes(app, "node", "repository", volumes=(Volume("old", "id"),)) for app in ("web", "php")}
-    state = SimpleNamespace(volumes=SimpleNamespace(apps=records))
+    records["far"] = AppVolumes("far", "other node", "repository")
+    state = SimpleNamespace(volumes=SimpleNamespace(apps=records), members={"node": SimpleNamespace(name="n1")})
     before, after = (parse(f"name: web\nimage: web\n{lines}") for lines in (before, after))
     [mount] = new_mounts(state, before, after)
-    why = carrying_obstacle(state, before, after, mount, containers)
+    why = carrying_obstacle(state, before, after, mount, ["node"] * containers)
     assert (mount.path, expected in why, bool(why)) == ("/data", True, bool(expected))

@@ -22,6 +22,7 @@ from daemon.web.answers import Emit
 from mesh.errors import FreecloudError, RefusedError, UnavailableError, UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.agent.kept.layers import is_disposable
+from scheduler.agent.kept.model import KEEP_DAYS
 from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.image_volumes import unkept_paths, volume_name
 from scheduler.manifest.manifest import Manifest, decode_manifest
@@ -63,8 +64,9 @@ async def keep_container_data(
         if why := obstacles.get(path):
             hidden.append(f"{app} has written data in {path}, and {why}")
     if hidden and not before.discards_files and not caller.may_detach_data:
+        why = "; ".join([*hidden, f"the files of its containers would be set aside for only {KEEP_DAYS} days"])
         hint = "consent with --detach-data (API: detach_data); `freecloud volumes list` then shows the set-aside files"
-        raise RefusedError("the release would leave data behind", why="; ".join(hidden), hint=hint, code=DETACHES_DATA)
+        raise RefusedError("the release would leave data behind", why=why, hint=hint, code=DETACHES_DATA)
     for node, files in found.items():
         # A container's logs alone do not decide what a volume that others share starts with.
         written = [each for each in mounts if each.path in (files.changed if each.app == app else files.with_data)]

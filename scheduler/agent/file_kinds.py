@@ -79,9 +79,14 @@ def is_compiled(path: str) -> bool:
     return bool(_COMPILED.fullmatch(path))
 
 
-def is_among_assets(path: str) -> bool:
-    """Return whether a file lies where a site has its scripts and styles, and not among its uploads."""
-    return any(map(_ASSET_FOLDER.fullmatch, path.split("/")[:-1])) and not is_among_uploads(path)
+def asset_root(path: str) -> str:
+    """Return the outermost folder for a site's scripts and styles that holds a file, as `blog/static/`, or ""."""
+    root = ""
+    for folder in path.split("/")[:-1]:
+        root += f"{folder}/"
+        if _ASSET_FOLDER.fullmatch(folder):
+            return root
+    return ""
 
 
 def is_among_uploads(path: str) -> bool:

@@ -21,6 +21,7 @@ from mesh.dataclass import dataclass
 from scheduler.agent import app_tree, file_kinds
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.context import fetch_source
+from scheduler.agent.generated_assets import generated_assets
 from scheduler.agent.replica_files import ReplicaFolder, read_built
 from scheduler.builds.store import AppBuilds
 from scheduler.manifest.manifest import STATIC
@@ -30,9 +31,6 @@ if TYPE_CHECKING:
     from scheduler.runtimes.messages import ReplicaPlan
 
 INVENTORY = "shipped.json"
-
-GENERATING_S = 10.0
-"""A file that is newer than the scripts and styles beside it by more than this was not generated with them."""
 
 Inventory = Mapping[str, tuple[int, int]]
 Files = dict[str, os.stat_result]
@@ -132,20 +130,10 @@ def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) ->
 def classify(work: Path, inventory: Inventory, written: Files) -> WrittenFiles:
     """Tell the data among written files. Only those that the release ships too are read in `work`."""
     changes = {path: status for path, status in written.items() if not file_kinds.is_disposable(path)}
-    for path in _generated_assets(changes, inventory):
+    for path in generated_assets(changes, inventory):
         del changes[path]
     data = [path for path, status in changes.items() if _is_data(work, inventory, path, status)]
     return WrittenFiles(tuple(sorted(changes)), tuple(sorted(data)))
-
-
-def _generated_assets(written: Files, inventory: Inventory) -> list[str]:
-    """Return the files that a start command has compiled or collected, as Django's `collectstatic` does."""
-    assets = [path for path in written if path not in inventory and file_kinds.is_among_assets(path)]
-    ends: dict[str, float] = {}
-    for path in filter(file_kinds.is_compiled, assets):
-        top = path.partition("/")[0]
-        ends[top] = max(ends.get(top, 0.0), written[path].st_mtime + GENERATING_S)
-    return [path for path in assets if written[path].st_mtime <= ends.get(path.partition("/")[0], 0.0)]
 
 
 def is_sqlite(root: Path, path: str, status: os.stat_result) -> bool:

@@ -67,6 +67,45 @@ def test_a_later_upload_beside_generated_assets_is_data(work):
     assert look(work).data == ("static/photos/a.png",)
 
 
+def write_at(root, seconds, *paths, text="x"):
+    write(root, *paths, text=text)
+    for path in paths:
+        os.utime(root / path, (seconds, seconds))
+
+
+@pytest.mark.parametrize("folder", ["files", "users", "img/avatars", "data", "media"])
+def test_collected_files_of_the_release_are_no_uploads_in_a_folder_of_any_name(tmp_path, folder):
+    work = tmp_path / "work"
+    write(work, f"blog/static/{folder}/site.css", f"blog/static/{folder}/cv.pdf")
+    write_inventory(tmp_path, work)
+    write_at(work, 100, f"static_root/{folder}/site.css", f"static_root/{folder}/cv.pdf")
+    write_at(work, 101, f"static_root/{folder}/site.0ebcd2e1d497.css.gz", text="compressed")
+    write_at(work, 102, f"static_root/{folder}/cv.764efa883dda.pdf", "static_root/staticfiles.json")
+    assert look(work).changes == ()
+
+    write_at(work, 103, f"static_root/{folder}/new.pdf", f"static_root/{folder}/cv.pdf", text="uploaded")
+    assert look(work).data == (f"static_root/{folder}/cv.pdf", f"static_root/{folder}/new.pdf")
+
+
+def test_collected_files_of_a_package_are_no_uploads(work):
+    write_at(work, 100, "static/admin/base.css")
+    write_at(work, 101, "static/editor/uploadimage/plugin.js", "static/editor/uploadimage/icon.png")
+    write_at(work, 102, "static/editor/editor.js")
+    assert look(work).changes == ()
+
+
+def test_an_upload_stays_data_when_the_assets_beside_it_are_generated_again(work):
+    write_at(work, 100, "static/admin/base.css")
+    write_at(work, 200, "static/photos/a.png", "static/uploads/b.png")
+    write_at(work, 300, "static/gen/packed.css")
+    assert look(work).data == ("static/photos/a.png", "static/uploads/b.png")
+
+
+def test_a_database_beside_generated_assets_is_data(work):
+    write(work, "dist/main.js", "dist/app.db", "dist/app.db-wal")
+    assert look(work).data == ("dist/app.db", "dist/app.db-wal")
+
+
 def test_a_shipped_database_is_data_under_any_name_once_it_changes(tmp_path):
     work = tmp_path / "work"
     work.mkdir()

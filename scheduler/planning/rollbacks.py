@@ -85,7 +85,8 @@ def choose_release(app: App, to: int | None, releases: Mapping[tuple[str, int], 
     """Return the number of the release to return to: the one named, or else the last stable one."""
     target = app.previous_stable if to is None else to
     if target == app.current:
-        raise RefusedError(f"app {app.name} is already running release {target}", code="app.current")
+        hint = "choose another release with --to RELEASE"
+        raise RefusedError(f"app {app.name} is already running release {target}", code="app.current", hint=hint)
     if target == 0:
         raise MissingError(f"app {app.name} has no earlier stable release", hint="choose a release with --to RELEASE")
     if (app.name, target) not in releases:

@@ -312,8 +312,9 @@ async def test_rollback_returns_to_the_last_stable_release_and_never_to_itself(t
     assert await setting.deploy() == 2
     assert await setting.scheduler.rollback("web", None, deadline=soon) == 1
     assert setting.ledger.state.apps["web"].current == 1
-    with pytest.raises(RefusedError):
+    with pytest.raises(RefusedError, match="already running release 1") as refusal:
         await setting.scheduler.rollback("web", 1, deadline=soon)
+    assert refusal.value.hint == "choose another release with --to RELEASE"
     with pytest.raises(MissingError, match="release 9 of app web not found"):
         await setting.scheduler.rollback("web", 9, deadline=soon)
 

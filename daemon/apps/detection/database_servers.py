@@ -132,6 +132,8 @@ def _offer(
     if key == "mysql" and has_postgres and not (is_accepted or is_only):
         return  # the project works with either
     found = _variables(key, text, examples, is_main=not has_postgres and not draft.database_server)
+    if key == "mysql" and not (is_accepted or found) and _is_django_with_only_sqlite(text):
+        return
     env = {name for name, value in draft.pairs("env").items() if not re.search(r"localhost|127\.0\.0\.1", value)}
     own = {*given.secrets, *env} - {*given.local}
     places = [name for name, part in (SERVERS[key].variables | found).items() if part in ("url", "host")]
@@ -150,6 +152,13 @@ def _offer(
         sources[name] += _driver(draft, text, examples.get(name, "")) * (found[name] == "url")
     draft.extend("server_variables", sources, f"the app reads the address of {SERVERS[key].title} from these")
     _explain(key, sign, found, draft, given)
+
+
+def _is_django_with_only_sqlite(text: str) -> bool:
+    """Return whether Django's settings name no other database, so that an installed driver is left over."""
+    engines = set(re.findall(r"""["']ENGINE["']\s*:\s*([^\s,}]+)""", text))
+    is_sqlite = {engine.strip("\"'") for engine in engines} == {"django.db.backends.sqlite3"}
+    return is_sqlite and not re.search(r"(?i)database_url|\.db(_url)?\(|mysql\w*\.(connector\.)?connect\(", text)
 
 
 def _explain(key: str, sign: str, found: Mapping[str, str], draft: Draft, given: Given) -> None:

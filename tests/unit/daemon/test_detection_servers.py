@@ -82,6 +82,25 @@ def test_postgresql_keeps_its_variable_beside_another_driver() -> None:
     assert (both.has_database, both.server_variables) == (True, (("MONGO_URI", "mongodb.url"),))
 
 
+@pytest.mark.parametrize(
+    ("more", "is_offered"),
+    [
+        ("pymysql.install_as_MySQLdb()", False),
+        ("DATABASES['shop'] = {'ENGINE': 'django.db.backends.mysql'}", True),
+        ("DATABASES['default'] = dj_database_url.config()", True),
+        ("pymysql.connect(host='localhost')", True),
+    ],
+)
+def test_django_with_only_sqlite_gets_no_offer_for_a_leftover_driver(more: str, is_offered: bool) -> None:
+    files = {
+        "requirements.txt": "django\npymysql\n",
+        "manage.py": "os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'config.settings')",
+        "config/wsgi.py": "application = get_wsgi_application()",
+        "config/settings.py": "DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3'}}\n" + more,
+    }
+    assert ("seems to need MySQL" in warnings(files)) == is_offered
+
+
 def test_an_address_in_the_source_is_named() -> None:
     assert "found no variables" in warnings(node("mongoose", code="mongoose.connect('mongodb://localhost/x')"))
 

@@ -156,3 +156,17 @@ def test_a_backup_has_the_data_that_the_app_has_just_written(tmp_path: Path) -> 
         words = ("--volume", f"fresh/{volume}", "-o", tmp_path / "out", "--passphrase-file", passphrase)
         app.must("backup", "extract", archive, *words)
         assert (tmp_path / "out/cat.png").read_text() == "cat"
+
+
+@pytest.mark.nightly
+def test_unused_volumes_come_to_the_node_where_the_app_has_written(tmp_path: Path) -> None:
+    require_restic()
+    with scratch() as folder, cluster(folder) as mesh:
+        app = Scribe(mesh.start(3)[0], tmp_path, "nomad")
+        app.deploy("node: n1\nvolumes: {old: old}")
+        app.deploy("node: n2\nvolumes: {}")
+        app.deploy("node: n2")
+        app.ask("insert", "app.db", "row")
+        app.deploy("node: n2\nenv: {MODE: live}")
+        assert app.ask("rows", "app.db") == ["row"]
+        assert {each["node"] for each in app.node.client.get("/v1/volumes")["volumes"]} == {"n2"}

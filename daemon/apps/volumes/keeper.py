@@ -14,6 +14,7 @@ import trio
 
 from consensus.ledger.ledger_entries import AmendRelease
 from daemon.apps.volumes.context import LEDGER_S
+from daemon.apps.volumes.home_node import claim_volumes
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaHealth
@@ -64,7 +65,7 @@ class Keeper:
             added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
             added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
             if added:
-                await self.check_home(app, data)
+                await self.claim_home(app, data)
                 await self._amend(plan, added)
                 await self.attach(replica)
             elif any(each.is_merged or each.is_found for each in plan.volumes):
@@ -79,7 +80,7 @@ class Keeper:
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
         """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""
-        await self.check_home(plan.app, data)
+        await self.claim_home(plan.app, data)
         manifest, record = self._manifest(plan.app), self._core.ledger.state.volumes.apps.get(plan.app)
         added = await self._volumes_for(data, plan, folder, manifest.volumes)
         amended = with_added(manifest, added)
@@ -119,22 +120,9 @@ class Keeper:
         shares = [each.path for each in plan.folders]
         return await trio.to_thread.run_sync(volumes_for, data, shipped, present, shares, names)
 
-    async def check_home(self, app: str, data: Sequence[str]) -> None:
-        """Raise FailedError unless this node can create a volume of the app now."""
-        await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
-        state = self._core.ledger.state
-        record = state.volumes.apps.get(app)
-        if record is None or (record.node == self._core.identity.node_id and record.operation is None):
-            return
-        what = f"cannot keep {data[0] if data else 'the files'} of {app} in a volume"
-        if record.operation is not None:
-            raise FailedError(what, why=f"a {record.operation.kind.value} of its volumes is in progress")
-        here = state.members[self._core.identity.node_id].name
-        raise FailedError(
-            what,
-            why=f"its replica is on {here}, and its other volumes are on {state.members[record.node].name}",
-            hint=f"run `freecloud volumes move {app} {here}` first",
-        )
+    async def claim_home(self, app: str, data: Sequence[str]) -> None:
+        """Make this node the one that can create a volume of the app, or raise FailedError."""
+        await claim_volumes(self._core, app, f"cannot keep {data[0] if data else 'the files'} of {app} in a volume")
 
     async def _amend(self, plan: ReplicaPlan, added: Sequence[VolumeSpec]) -> None:
         """Add volumes to the releases that run or can run with them. The replica's own comes last."""

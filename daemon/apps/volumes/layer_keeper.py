@@ -68,7 +68,7 @@ class LayerKeeper:
         """
         app, mounts = request.app, mounts_in(request)
         async with self._locks[app]:
-            await self._keeper.check_home(mounts[0].app, [each.path for each in mounts])
+            await self._keeper.claim_home(mounts[0].app, [each.path for each in mounts])
             async with self._layers(app) as layers:
                 plan, _ = _only(app, layers)
             state = self._core.ledger.state

@@ -176,22 +176,50 @@ class WrittenData:
         return _is_process(manifest) and not manifest.discards_files and not volume_obstacle(manifest, known.replicas)
 
     async def _serve(self, caller: Caller, request: KeepFiles) -> AsyncIterator[KeptFiles]:
+        yield KeptFiles()
+        try:
+            found = await self._answer_for_kept_folder(request) or await self._answer_for_replica(request)
+        except OSError as error:
+            raise FailedError(f"cannot read the folder of replica {request.replica_id}", why=str(error)) from error
+        if found is not None:
+            yield found
+
+    async def _answer_for_kept_folder(self, request: KeepFiles) -> KeptFiles | None:
+        """Answer for a replica whose data is still in its earlier folder, as shortly after `down` and `up`."""
         from daemon.apps.volumes.keeper import describe
         from scheduler.agent.written_files import written_files
 
-        yield KeptFiles()
+        assignment = self._core.ledger.state.assignments.get(request.replica_id)
+        if assignment is None:
+            return None
+        async with self._runner.context.kept().awaited(assignment.app) as folders:
+            kept = next((each for each in folders if each.replica_id == request.replica_id), None)
+            if kept is None or kept.plan is None:
+                return None
+            data = (await written_files(kept.plan, self._runner.context, kept.folder)).data
+            if not data:
+                return None
+            if not request.may_keep:
+                return _listed(data)
+            volumes = await self._keeper.keep_ended(kept.plan, kept.folder, data)
+            added = [each for each in volumes if each not in kept.plan.volumes]
+            return KeptFiles(added=tuple(describe(assignment.app, each) for each in added))
+
+    async def _answer_for_replica(self, request: KeepFiles) -> KeptFiles | None:
+        from daemon.apps.volumes.keeper import describe
+        from scheduler.agent.written_files import written_files
+
         replica = self._runner.replica(request.replica_id)
         if replica is None or replica.retiring:
-            return
-        try:
-            if request.may_keep:
-                added = await self._keeper.keep(replica, request.wanted)
-                yield KeptFiles(added=tuple(describe(replica.plan.app, each) for each in added))
-            else:
-                data = (await written_files(replica.plan, self._runner.context, replica.folder)).data
-                yield KeptFiles(names=tuple(map(_printable, data[:NAMES_MAX])), count=len(data))
-        except OSError as error:
-            raise FailedError(f"cannot read the folder of replica {request.replica_id}", why=str(error)) from error
+            return None
+        if not request.may_keep:
+            return _listed((await written_files(replica.plan, self._runner.context, replica.folder)).data)
+        added = await self._keeper.keep(replica, request.wanted)
+        return KeptFiles(added=tuple(describe(replica.plan.app, each) for each in added))
+
+
+def _listed(data: Sequence[str]) -> KeptFiles:
+    return KeptFiles(names=tuple(map(_printable, data[:NAMES_MAX])), count=len(data))
 
 
 def _is_process(manifest: Manifest) -> bool:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
+from cli.ssh.wheels import dependencies, write_wheel
 from daemon.version import FEATURE_LEVEL
 from tests.acceptance.shared.test_containers import deployed, inside
 from tests.acceptance.test_released_mesh import levels, start, stop, upgrade, use_released_version
@@ -16,7 +17,7 @@ from tests.acceptance.test_upgrade_command import QUICK, released_build
 from tests.e2e import images
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.scribe_app import Scribe
-from tests.e2e.upgrades import install, site, this_build
+from tests.e2e.upgrades import Site, install, site, this_build
 from tests.old_versions import LAST_RELEASE
 from tests.tools.docs import ROOT
 from tests.tools.restic import require_restic, search_path
@@ -115,6 +116,16 @@ def check_stateless(app: Scribe, version: str, lines: str = "") -> None:
 def place_on(node: Daemon) -> str:
     node.client.post(f"/v1/nodes/{node.name}/labels", {"labels": [f"name={node.name}"]})
     return f"constraints: {{name: {node.name}}}"
+
+
+def offer_dependencies(made: Site, index: Path) -> None:
+    """Give pip on each machine the dependencies, which the released command fetches if the new version has others."""
+    index.mkdir()
+    for package in dependencies():
+        write_wheel(package, index)
+    for box, _ in made.boxes.values():
+        (settings := box.folder / "root/.config/pip").mkdir(parents=True)
+        (settings / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {index}\n")
 
 
 def test_files_in_no_volume_outlast_the_upgrade_a_reboot_a_deploy_and_a_rollback(mesh: Cluster) -> None:
@@ -248,7 +259,11 @@ def test_the_upgrade_command_keeps_the_data(count: int, is_new_command: bool) ->
         apps = [RemoteWriter(nodes[0], folder, f"on-{node.name}", place_on(node)) for node in nodes]
         if is_new_command:
             made.command = str(install(this_build(folder / "wheels"), folder / "pipx-run"))
+        else:
+            offer_dependencies(made, folder / "index")
         done = made.upgrade(ROOT, QUICK)
         assert done.status == 0, done.err
         wait_upgraded(made.mesh)
+        for app in apps:  # a command that starts meanwhile could lose its access to the folder
+            wait_until(f"{app.name} has got a volume", app.volumes, limit_s=300)
         deploy_and_roll_back(*apps)

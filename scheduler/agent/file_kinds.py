@@ -30,6 +30,7 @@ _SCRATCH_FILE = re.compile(
     | cache\.\w+(-\w+)? | (access|error|debug)[._-]log | logs?\.txt | nohup\.out | core(\.\d+)? | celerybeat-schedule.*
     | \..*(_history|hst|-hsts) | \.viminfo | \.coverage | \.yarnrc | \.yarn-.* | machine_id_v\d | next-env\.d\.ts
     | package(-lock)?\.json | [jt]sconfig\.json | pnpm-lock\.yaml | \.v8flags.* | \.babel\..* | \.nfs\w+
+    | staticfiles\.json
     """,
     re.VERBOSE | re.IGNORECASE,
 )

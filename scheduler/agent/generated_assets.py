@@ -22,13 +22,14 @@ def generated_assets(written: Mapping[str, os.stat_result], inventory: Mapping[s
     """Return the written files that were generated at a start, as by Django's `collectstatic`."""
     by_root: dict[str, dict[str, os.stat_result]] = defaultdict(dict)
     for path, status in written.items():
-        if path not in inventory and (root := file_kinds.asset_root(path)):
+        if root := file_kinds.asset_root(path):
             by_root[root][path] = status
     generated = []
     for root, files in by_root.items():
         if any(map(file_kinds.is_compiled, files)):
             generated += _generated_among(files, _copies(root, files, inventory))
-    return generated
+    # A script or a style of the release that the app has rewritten remains a change, though it is no data.
+    return [path for path in generated if path not in inventory or not file_kinds.is_compiled(path)]
 
 
 def _generated_among(files: Mapping[str, os.stat_result], copies: Collection[str]) -> list[str]:

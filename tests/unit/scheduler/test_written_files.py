@@ -87,6 +87,19 @@ def test_collected_files_of_the_release_are_no_uploads_in_a_folder_of_any_name(t
     assert look(work).data == (f"static_root/{folder}/cv.pdf", f"static_root/{folder}/new.pdf")
 
 
+def test_files_that_the_build_has_collected_are_no_data_when_the_start_collects_them_again(tmp_path):
+    work = tmp_path / "work"
+    collected = ["static_root/staticfiles.json", "static_root/admin/base.css", "static_root/admin/yes.png"]
+    write_at(work, 100, *collected)
+    write_inventory(tmp_path, work)
+    write_at(work, 200, "static_root/staticfiles.json")
+    assert look(work).data == ()
+    write_at(work, 300, *collected)
+    assert look(work).data == ()
+    write_at(work, 400, "static_root/admin/yes.png")
+    assert look(work).data == ("static_root/admin/yes.png",)
+
+
 def test_collected_files_of_a_package_are_no_uploads(work):
     write_at(work, 100, "static/admin/base.css")
     write_at(work, 101, "static/editor/uploadimage/plugin.js", "static/editor/uploadimage/icon.png")

@@ -173,6 +173,8 @@ class WrittenData:
         if (known := state.apps.get(app)) is None:
             return False
         manifest = decode_manifest(state.releases[app, known.current].manifest)
+        if manifest.installation is not None:  # a catalog entry states its volumes, and other files may hold secrets
+            return False
         return _is_process(manifest) and not manifest.discards_files and not volume_obstacle(manifest, known.replicas)
 
     async def _serve(self, caller: Caller, request: KeepFiles) -> AsyncIterator[KeptFiles]:

@@ -44,10 +44,13 @@ async def keep_written_data(
         return []
     if not GATE.allows(KEEPING_LEVEL):
         return await _refuse_data(services, replicas)
+    wanted = _new_volumes(manifest, current)
+    if manifest.installation is not None and not wanted:  # a catalog entry states its volumes
+        return []
     count = known.replicas if successor is None else replicas_at_first(known, successor, current)
     obstacle, notices = volume_obstacle(manifest, count), list[str]()
     if not obstacle:
-        notices += (await _ask(services, replicas.pop(0), notices, _new_volumes(manifest, current))).added
+        notices += (await _ask(services, replicas.pop(0), notices, wanted)).added
     for replica in replicas:
         found = await _ask(services, replica, notices, None)
         if found.count and obstacle:

@@ -14,7 +14,8 @@ for user, password in sorted(users.items()):
     if not re.fullmatch(r"[^\s#]+( [^\s#]+)*", password):
         sys.exit(f"the password of {user} must be words with single spaces between them, and cannot contain #")
     accounts += f"  {user}: {password}\n"
-Path("accounts.conf").write_text(accounts)
+accounts_file = Path(os.environ["TMPDIR"], "accounts.conf")
+accounts_file.write_text(accounts)
 
 # copyparty keeps sessions when a password changes, so each list of users gets its own sessions.
 digest = hashlib.scrypt(accounts.encode(), salt=b"sessions", n=2**14, r=8, p=1, dklen=8).hex()
@@ -24,4 +25,4 @@ for old in Path("state").glob("sessions-*"):
         old.unlink()
 
 os.environ["XDG_CONFIG_HOME"] = str(Path("state").absolute())
-os.execvp("copyparty", ["copyparty", "-c", "copyparty.conf", "--ses-db", str(sessions)])
+os.execvp("copyparty", ["copyparty", "-c", str(accounts_file), "-c", "copyparty.conf", "--ses-db", str(sessions)])

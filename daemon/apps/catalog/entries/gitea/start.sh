@@ -1,14 +1,14 @@
 set -eu
 : "${ADMIN_PASSWORD:?}"
-export GITEA_WORK_DIR="$PWD"
+export GITEA_WORK_DIR="$PWD" GITEA_CUSTOM="$TMPDIR/custom"
 
 # These keys encrypt and sign stored data, so they stay in the volume.
 for key in SECRET_KEY JWT_SECRET; do
   [ -s "data/$key" ] || gitea generate secret "$key" > "data/$key"
 done
 
-mkdir -p custom/conf
-cat app.ini - > custom/conf/app.ini <<END
+mkdir -p "$GITEA_CUSTOM/conf"
+cat app.ini - > "$GITEA_CUSTOM/conf/app.ini" <<END
 [server]
 HTTP_PORT = $PORT
 ROOT_URL = $PUBLIC_URL/
@@ -23,7 +23,7 @@ SECRET_KEY_URI = file:$PWD/data/SECRET_KEY
 [oauth2]
 JWT_SECRET_URI = file:$PWD/data/JWT_SECRET
 END
-env | sed -n 's/^GITEA__\([a-z0-9_]*\)__\([A-Z0-9_]*\)=\(.*\)/[\1]\n\2 = """\3"""/p' >> custom/conf/app.ini
+env | sed -n 's/^GITEA__\([a-z0-9_]*\)__\([A-Z0-9_]*\)=\(.*\)/[\1]\n\2 = """\3"""/p' >> "$GITEA_CUSTOM/conf/app.ini"
 
 sh admin.sh
 exec gitea web

@@ -22,7 +22,8 @@ class PrefixedApplication(Application):
 # The secret PASSWORD_KIM adds the user kim.
 users = {key.removeprefix("PASSWORD_").lower(): os.environ[key] for key in os.environ if key.startswith("PASSWORD_")}
 users[os.environ["ADMIN_USER"]] = os.environ["ADMIN_PASSWORD"]
-with Path("users").open("w") as file:
+users_file = Path(os.environ["TMPDIR"], "users")
+with users_file.open("w") as file:
     for user, password in users.items():
         if not password:
             sys.exit(f"the password of {user} is empty")
@@ -30,4 +31,5 @@ with Path("users").open("w") as file:
 
 server.Application = PrefixedApplication
 sys.argv[1:] = ["--config", "radicale.conf", "--hosts", f"127.0.0.1:{os.environ['PORT']}"]
+sys.argv += ["--auth-htpasswd-filename", str(users_file)]
 run()

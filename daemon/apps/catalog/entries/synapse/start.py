@@ -33,7 +33,8 @@ settings = {
         "args": {"dsn": os.environ["DATABASE_URL"], "cp_min": 1, "cp_max": 5},
     },
 }
-Path("generated.yaml").write_text(json.dumps(settings, ensure_ascii=False))
+generated = Path(os.environ["TMPDIR"], "generated.yaml")
+generated.write_text(json.dumps(settings, ensure_ascii=False))
 
-arguments = ["-m", "synapse.app.homeserver", "-c", "homeserver.yaml", "-c", "generated.yaml"]
+arguments = ["-m", "synapse.app.homeserver", "-c", "homeserver.yaml", "-c", str(generated)]
 os.execv(sys.executable, [sys.executable, *arguments])

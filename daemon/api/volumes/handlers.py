@@ -38,6 +38,7 @@ from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.member_status import find_member
 from daemon.cluster.remote_errors import by_name
 from daemon.deploys.steps.volume_progress import Progress
+from daemon.deploys.steps.written_data import keep_written_data
 from daemon.documents.volumes import (
     ImportRoom,
     VolumeOperation,
@@ -99,10 +100,15 @@ async def restore_volumes(call: Call) -> Lines[VolumeProgress]:
 
 
 async def move_volumes(call: Call) -> Lines[VolumeProgress]:
-    wanted, view = await json_of(call, MOVE), await _latest_view(call.services)
-    begin = requests.plan_move(view, call.path("app"), _node(call.services, wanted.get("node")))
-    await _propose(call.services, begin)
-    return _progress(call.services, begin).follow(begin)
+    wanted, services, app = await json_of(call, MOVE), call.services, call.path("app")
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    node = _node(services, wanted.get("node"))
+    notices = await keep_written_data(services, app)  # it may add volumes, which must move too
+    begin = requests.plan_move(await _latest_view(services), app, node)
+    await _propose(services, begin)
+    progress = _progress(services, begin)
+    progress.line["warnings"] += [each.removeprefix("warning: ") for each in notices]
+    return progress.follow(begin)
 
 
 async def recover_volumes(call: Call) -> Lines[VolumeProgress]:

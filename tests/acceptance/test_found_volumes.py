@@ -1,0 +1,52 @@
+"""When the node adds a volume for the files that an app has written, and when it must not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.meshes import scratch
+from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.scribe_app import Scribe
+from tests.tools.restic import require_restic
+
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(600)]
+
+ENTRY = """\
+title: Scribe
+description: Stores files.
+version: "{version}"
+homepage: https://example.test
+license: MIT
+"""
+
+
+@pytest.fixture(scope="module")
+def node():
+    require_restic()
+    with scratch() as folder, cluster(folder) as made:
+        yield made.start(2)[0]
+
+
+def test_a_move_takes_along_the_data_that_no_look_has_found_yet(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "mover")
+    app.deploy("volumes: {data: data}")
+    app.ask("put", "pictures/cat.png", "cat")
+    (replica,) = node.client.get("/v1/apps/mover")["placed"]
+    said = app.must("volumes", "move", "mover", "n2" if replica["node"] == "n1" else "n1")
+    assert "mover has written data in pictures/" in said
+    assert app.ask("get", "pictures/cat.png") == "cat"
+
+
+def test_a_catalog_app_gets_no_volume_and_its_other_files_are_set_aside(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "listed")
+    app.edit("volumes: {data: data}", {"entry.yaml": ENTRY.format(version="1")})
+    app.must("catalog", "install", "--from", app.folder, "--name", "listed")
+    app.ask("put", "accounts.conf", "secret")
+    app.must("apps", "restart", "listed")
+    app.ask("put", "accounts.conf", "secret")
+    app.edit("volumes: {data: data}", {"entry.yaml": ENTRY.format(version="2")})
+    app.must("catalog", "update", "listed", "--from", app.folder)
+    wait_until("the file is set aside", lambda: "listed/replica-" in app.must("volumes", "list"))
+    assert app.volumes() == {"data": "data"}

@@ -59,7 +59,7 @@ def _existing_volumes(state: LedgerState, *, has_run: bool) -> set[VolumeId]:
 def _volumes(before: Manifest, after: Manifest, existing: set[VolumeId]) -> list[str]:
     if before.container is None and after.container is None:
         kept = [each for each in before.volumes if (before.name, each.name) in existing]
-        return [f"the volume {each.name} at {each.path}" for each in kept if not _is_carried(each, after, existing)]
+        return [loss for each in kept if (loss := _loss_of(each, after, existing))]
     lost, new_paths = [], _mount_points(after)
     has_same_paths = before.container is not None and after.container is not None  # a process has relative ones
     for (owner, name), paths in _mount_points(before).items():
@@ -72,15 +72,34 @@ def _volumes(before: Manifest, after: Manifest, existing: set[VolumeId]) -> list
     return lost
 
 
-def _is_carried(volume: VolumeSpec, after: Manifest, existing: set[VolumeId]) -> bool:
-    """Check whether a process app keeps a volume, or gets a new one that starts with its files."""
+def _loss_of(volume: VolumeSpec, after: Manifest, existing: set[VolumeId]) -> str:
+    """Describe what a process app loses of a volume. Return "" if it keeps it, or a new one starts with its files."""
     for other in after.volumes:
-        if other.name == volume.name:
-            return True
         is_new = (after.name, other.name) not in existing
         if is_new and PurePosixPath(volume.path).is_relative_to(other.path):
-            return True
-    return False
+            return ""
+    successor = next((each for each in after.volumes if each.name == volume.name), None)
+    if successor is None:
+        return f"the volume {volume.name} at {volume.path}"
+    if hidden := _hidden_files(volume, successor):
+        return f"{hidden} (give the volume a new name to carry over the files at {successor.path})"
+    return ""
+
+
+def _hidden_files(old: VolumeSpec, new: VolumeSpec) -> str:
+    """Describe the files that an app no longer finds when a volume changes under the same name, or return ""."""
+    from scheduler.manifest.detected_volumes import is_detected
+
+    if new.is_file:
+        return "" if old.is_file else f"the files of the volume {old.name} at {old.path}, apart from one"
+    old_top = PurePosixPath(old.path).parent if old.is_file else PurePosixPath(old.path)
+    new_top = PurePosixPath(new.path)
+    if old_top != new_top and (old_top.is_relative_to(new_top) or new_top.is_relative_to(old_top)):
+        return f"the volume {old.name} at {old.path}, whose files would shift into {new.path}"
+    # Detection chooses `path` only for a folder in which the release has no files.
+    if old_top == new_top and old.is_merged and not new.is_merged and not is_detected(new):
+        return f"the release's files in {old.path}, which the volume {old.name} would hide"
+    return ""
 
 
 def _mount_points(manifest: Manifest) -> Mapping[VolumeId, set[str]]:

@@ -83,6 +83,43 @@ def test_these_changes_need_no_consent(before: str, after: str) -> None:
     assert lost(draft_deploy(AppYaml(after), running(before))) == []
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ("data/db", "data", "the volume data at data/db, whose files would shift into data"),
+        ("data", "data/db", "the volume data at data, whose files would shift into data/db"),
+        ("data", "{writes: .}", "the volume data at data, whose files would shift into ."),
+        ("{writes: .}", "data", "the volume data at ., whose files would shift into data"),
+        ("{file: var/db/a.db}", "var", "the volume data at var/db/a.db, whose files would shift into var"),
+        ("data", "{file: data/a.db}", "the files of the volume data at data, apart from one"),
+        ("{writes: data}", "{file: lib/a.db}", "the files of the volume data at data, apart from one"),
+        ("{writes: pages}", "pages", "the release's files in pages, which the volume data would hide"),
+    ],
+)
+def test_a_volume_that_keeps_its_name_can_hide_files(before: str, after: str, expected: str) -> None:
+    base = running(f"{PROCESS}volumes: {{data: {before}}}")
+    draft = draft_deploy(AppYaml(f"{PROCESS}volumes: {{data: {after}}}"), base)
+    advice = f"give the volume a new name to carry over the files at {draft.manifest.volumes[0].path}"
+    assert lost(draft) == [f"{expected} ({advice})"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("{data: data/db}", "{other: data}"),
+        ("{data: data/db}", "{data: data/db2}"),
+        ("{data: {file: instance/a.db}}", "{data: instance}"),
+        ("{data: {file: a.db}}", "{data: {file: instance/b.db}}"),
+        ("{data: pages}", "{data: {writes: pages}}"),
+        ("{data: {writes: pages}}", "{data: lib}"),
+        ("{data: var}", "{data: {file: a.db}, other: var}"),
+    ],
+)
+def test_these_changes_of_a_volume_keep_its_files_in_sight(before: str, after: str) -> None:
+    base = running(f"{PROCESS}volumes: {before}")
+    assert lost(draft_deploy(AppYaml(f"{PROCESS}volumes: {after}"), base)) == []
+
+
 def test_a_volume_that_exists_does_not_take_over_the_files_of_another() -> None:
     draft = draft_deploy(AppYaml(PROCESS + "volumes: {older: var}"), running(PROCESS + "volumes: {data: var}"))
     assert lost(draft, ("data", "older")) == ["the volume data at var"]

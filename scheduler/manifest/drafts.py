@@ -122,8 +122,11 @@ def draft_process(
     file: AppYaml, base: Release | None, main_app: str, edits: Mapping[str, str | None], *, kept: Kept = None
 ) -> Draft:
     """Draft the release of a process from the text that its main app gives it. The edits become stored settings."""
+    stored = _stored_in(base, kept)
+    if "volumes" in stored and "volumes" in file.settings:  # its own volumes outlast the main app's `volumes: {}`
+        edits = {"volumes": stored["volumes"], **edits}
     edited = AppYaml(_combined(file.manifest.name, file.settings, dict(edits))) if edits else file
-    draft = _draft_deploy(edited, base, file, _stored_in(base, kept))
+    draft = _draft_deploy(edited, base, file, stored)
     return replace(draft, manifest=replace(draft.manifest, main_app=main_app), written=file)
 
 

@@ -36,6 +36,8 @@ def process_files(main: Manifest, written: AppYaml) -> dict[str, AppYaml]:
     if main.database_app and not main.engine:
         shared["database"] = main.database_app
     shared |= dict(main.servers)
+    if main.discards_files:
+        shared["volumes"] = "{}"
     if main.node:
         shared |= {key: value for key, value in settings.items() if key == "folders" and value} | {"node": main.node}
     # With these comments, the stored settings of a process outlast deploys as those of a detected main app do.
@@ -44,8 +46,20 @@ def process_files(main: Manifest, written: AppYaml) -> dict[str, AppYaml]:
     for name, value in main.processes:
         own = flatten(value if value.startswith("{") else f"command: {value}")
         app = process_app(main.name, name)
-        files[app] = AppYaml(unflatten(app, {"kind": "worker", **shared, **own}) + comments)
+        keys = {"kind": "worker", **shared, **own}
+        if _limit_is_below_reservation(own, main):
+            del keys["resources.memory_reserved"]
+        files[app] = AppYaml(unflatten(app, keys) + comments)
     return files
+
+
+def _limit_is_below_reservation(own: dict[str, str], main: Manifest) -> bool:
+    """Check whether a process has a memory limit that leaves no room for the reservation that it would inherit."""
+    reserved_bytes = main.resources.memory_reserved_bytes
+    if not reserved_bytes or "resources.memory" not in own or "resources.memory_reserved" in own:
+        return False
+    alone = AppYaml(unflatten(main.name, {"command": "true", "resources.memory": own["resources.memory"]}))
+    return alone.manifest.resources.memory_bytes < reserved_bytes
 
 
 def matches(release: Release, main: Release) -> bool:

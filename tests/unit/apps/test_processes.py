@@ -89,6 +89,27 @@ def test_its_own_settings_override_single_entries_and_survive_apps_set() -> None
     assert draft_change(released(worker_draft(text)), {"env.C": "c"}, ()).manifest.main_app == "shop"
 
 
+def test_a_process_discards_its_files_with_its_main_app_unless_it_has_its_own_volumes() -> None:
+    text = SHOP + "volumes: {}\n"
+    assert worker_of(text).discards_files
+    assert not worker_of(SHOP).discards_files
+    changed = draft_change(released(draft_deploy(AppYaml(SHOP), None)), {"volumes": "{}"}, ())
+    file = process_files(changed.manifest, changed.written)["shop-worker"]
+    assert file.manifest.discards_files
+
+    own = draft_change(released(worker_draft(SHOP)), {"volumes": "{out: out}"}, ())
+    for _ in range(2):
+        own = draft_process(file, released(own), "shop", {})
+        assert ([each.path for each in own.manifest.volumes], own.manifest.discards_files) == (["out"], False)
+
+
+@pytest.mark.parametrize(("limit_mib", "reserved_bytes"), [(200, None), (300, 256 * MIB)])
+def test_a_process_inherits_only_a_reservation_that_fits_its_limit(limit_mib: int, reserved_bytes: int | None) -> None:
+    own = f"{{command: ./work, resources: {{memory: {limit_mib}Mi}}}}"
+    resources = worker_of(f"{WEB}resources: {{memory_reserved: 256Mi}}\nprocesses: {{worker: {own}}}\n").resources
+    assert (resources.memory_bytes, resources.memory_reserved_bytes) == (limit_mib * MIB, reserved_bytes)
+
+
 def test_a_process_of_a_project_with_a_front_end_has_the_same_build() -> None:
     front = {"frontend/package.json": package("vite", scripts={"build": "vite build"})["package.json"]}
     text = detected({**PROCFILE, "requirements.txt": "flask", **front}, group=["worker"])["manifest"] or ""

@@ -28,7 +28,8 @@ def read_resources(top: Section) -> Resources:
         memory_bytes = max(memory_bytes, reserved_bytes)
     if use is MemoryUse.LIMITED and (reserved_bytes or 0) > memory_bytes:
         what = "resources.memory_reserved is more than the memory limit"
-        raise mistake(section.node_of("memory_reserved"), what, hint="raise resources.memory")
+        hint = "raise resources.memory, or lower resources.memory_reserved"
+        raise mistake(section.node_of("memory_reserved"), what, hint=hint)
     return Resources(
         cpu=cpu,
         memory_bytes=memory_bytes,

@@ -123,12 +123,19 @@ def is_directory(root: Path, path: str) -> bool:
     return False
 
 
-def remove_empty_parents(root: Path, path: str) -> None:
-    """Remove the directories that held only this file, so that another file can take their place."""
-    while folder := path.rpartition("/")[0]:
-        with entry(root, folder) as place:
-            with os.scandir(place) as listing:
-                if any(listing):
-                    return
-            place.rmdir()
-        path = folder
+def make_directory(root: Path, path: str) -> None:
+    """Create a directory with its parents, unless a file or a link is in the way."""
+    with UnlessGone(), directory(root, path, create=True):
+        return
+
+
+def remove_if_empty(root: Path, folder: str) -> None:
+    """Remove an empty directory, and the parents that held nothing else."""
+    with UnlessGone():
+        while folder:
+            with entry(root, folder) as place:
+                with os.scandir(place) as listing:
+                    if any(listing):
+                        return
+                place.rmdir()
+            folder = folder.rpartition("/")[0]

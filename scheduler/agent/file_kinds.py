@@ -36,7 +36,7 @@ _SCRATCH_FILE = re.compile(
 )
 _DATABASE = re.compile(r".*\.(db3?|s3db|sqlite3?|duckdb|mdb|rdb|aof|nedb)", re.IGNORECASE)
 _RECORDS = re.compile(
-    r".*\.(jsonl?|ndjson|[ct]sv|txt|md|xml|xlsx|pkl|pickle|dat|png|jpe?g|gif|webp|pdf)|[^.]+", re.IGNORECASE
+    r".*\.(jsonl?|ndjson|[ct]sv|txt|md|ya?ml|xml|xlsx|pkl|pickle|dat|png|jpe?g|gif|webp|pdf)|[^.]+", re.IGNORECASE
 )
 _COMPILED = re.compile(r".*\.([cm]?js|css|map|mo|py|so|node|wasm)(\.gz|\.br)?")
 _ASSET_FOLDER = re.compile(r".*static.*|_?site|assets|build|dist|gen|generated|out|public|www", re.IGNORECASE)
@@ -50,6 +50,8 @@ def _name(path: str) -> str:
 
 def is_cache_folder(path: str) -> bool:
     """Return whether a directory holds only what a program can fetch or compute again."""
+    if is_among_uploads(path) and _name(path) not in ("__pycache__", "node_modules"):
+        return False  # a user may have named it
     return bool(_CACHE_FOLDER.fullmatch(_name(path)) or _TOOL_FOLDER.fullmatch(path))
 
 
@@ -59,6 +61,12 @@ def is_disposable(path: str) -> bool:
     if _SCRATCH_FILE.fullmatch(name) or any(map(_CACHE_FOLDER.fullmatch, folders)):
         return True
     return any(map(_SCRATCH_FOLDER.fullmatch, folders)) and not is_database(database_of(name))
+
+
+def is_scratch_at_top(path: str) -> bool:
+    """Return whether a file is a log or a temporary file in the app's folder itself, or in a folder for those."""
+    top, _, below = path.partition("/")
+    return is_disposable(path) and (not below or bool(_SCRATCH_FOLDER.fullmatch(top)))
 
 
 def is_database(path: str) -> bool:
@@ -71,7 +79,7 @@ def database_of(path: str) -> str:
 
 
 def holds_records(path: str) -> bool:
-    """Return whether the app's version of a file matters more than the one that a release ships."""
+    """Return whether a change of a shipped file is likely to be data."""
     return is_database(path) or bool(_RECORDS.fullmatch(_name(path)))
 
 

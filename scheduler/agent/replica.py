@@ -43,6 +43,7 @@ from scheduler.agent.restart_delay import RestartDelay
 from scheduler.agent.run_limits import RunLimits
 from scheduler.agent.run_monitor import RunMonitor, visitor_host
 from scheduler.agent.side_commands import START_S_MAX, SideCommand, start_as_process, start_in_container
+from scheduler.agent.start_output import StartOutput
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S
 from scheduler.planning.model import WAITING_FOR_ROOM, WAITING_FOR_VOLUMES
@@ -121,6 +122,7 @@ class Replica:
         self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
         self._waiting = trio.CancelScope()  # around all that it does between two runs
+        self._output = StartOutput(plan, self._folder)
         self._front_end = FrontEnd(plan, around, self._folder)
         self._limits = RunLimits(plan, around, self._folder, self._front_end, self._note)
 
@@ -223,6 +225,7 @@ class Replica:
         """End its run or its wait, so that it starts again in its folder, with the volumes that its release has now."""
         if (run := self._run) is None:
             self._waiting.cancel()
+            self._tell(ReplicaHealth.STARTING, "preparing")
             return
         with trio.CancelScope(shield=True):  # it takes no requests from here on, so it must stop
             await self.yield_volumes()
@@ -486,6 +489,8 @@ class Replica:
         port = 0 if plan.worker else around.kept_ports.choose(plan, self.ports_given[0])
         if missed := around.kept_ports.missed(plan, port):
             await self._note(explain_taken(missed).text)
+        self._output = StartOutput(plan, folder)
+        await self._output.begin()
         # From here on there may be a process: a retirement waits these few milliseconds, so that it finds it.
         with trio.CancelScope(shield=True):
             await self._write_record(run_id, port)
@@ -547,6 +552,7 @@ class Replica:
             nursery.start_soon(end_after, run.wait_exit)
             nursery.start_soon(end_after, monitor.check_health)
             nursery.start_soon(watch_disk)
+            nursery.start_soon(self._output.record)
             nursery.start_soon(monitor.watch_memory)
             if (completion := self._completion()) is not None:
                 nursery.start_soon(completion.watch_ports, run.facts.run_id)
@@ -651,7 +657,8 @@ class Replica:
 
             forget_sockets(self._folder.run)
         if self._around.volumes is not None and self.plan.container is None and self.has_files:
-            self.plan = replace(self.plan, volumes=await self._around.volumes().keep_ended(self.plan, self._folder))
+            launched = self.plan if self._record is None else self._record.plan  # later volumes have not got its files
+            self.plan = replace(self.plan, volumes=await self._around.volumes().keep_ended(launched, self._folder))
             if self._record is not None and self._record.plan != self.plan:  # a later daemon must know the volumes too
                 record = replace(self._record, plan=self.plan)
                 await trio.to_thread.run_sync(replica_files.write_record, self._folder, record)
@@ -680,6 +687,7 @@ class Replica:
             return
         if health_now is ReplicaHealth.HEALTHY:
             self._starts.healthy()
+            self._output.end()
             self._is_proven = True
         if health_now is ReplicaHealth.STARTING and detail != WAITING_FOR_VOLUMES:
             detail = self._starts.starting(detail)

@@ -91,11 +91,23 @@ def write_inventory(replica: Path, work: Path, original: Path | None = None) -> 
     for path in shipped.keys() & present.keys():
         if original is None or _is_same(original / path, shipped[path], work / path, present[path]):
             inventory[path] = _stamp(present[path])
+    _write(replica, inventory, is_flushed=original is not None)  # the caller flushes a new copy as a whole
+
+
+def add_to_inventory(replica: Path, files: Files) -> None:
+    """Count these files as the release's. The inventory keeps its time, which identifies this copy of the release."""
+    inventory = {**read_inventory(replica), **{path: _stamp(status) for path, status in files.items()}}
+    _write(replica, inventory, is_flushed=True, time_ns=(replica / INVENTORY).stat().st_mtime_ns)
+
+
+def _write(replica: Path, inventory: Inventory, *, is_flushed: bool, time_ns: int | None = None) -> None:
     fresh = replica / f"{INVENTORY}.{secrets.token_hex(4)}"
     with fresh.open("w") as file:
         json.dump(inventory, file)
-        if original is not None:  # otherwise the caller flushes the whole copy
-            file.flush()
+        file.flush()
+        if time_ns is not None:
+            os.utime(file.fileno(), ns=(time_ns, time_ns))
+        if is_flushed:
             os.fsync(file.fileno())
     fresh.rename(replica / INVENTORY)
 
@@ -130,9 +142,8 @@ def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) ->
 def classify(work: Path, inventory: Inventory, written: Files) -> WrittenFiles:
     """Tell the data among written files. Only those that the release ships too are read in `work`."""
     changes = {path: status for path, status in written.items() if not file_kinds.is_disposable(path)}
-    for path in generated_assets(changes, inventory):
-        del changes[path]
-    data = [path for path, status in changes.items() if _is_data(work, inventory, path, status)]
+    own = changes.keys() - generated_assets(changes, inventory)  # that is a guess, so those are still changes
+    data = [path for path in own if _is_data(work, inventory, path, changes[path])]
     return WrittenFiles(tuple(sorted(changes)), tuple(sorted(data)))
 
 

@@ -324,7 +324,7 @@ class Attachments:
 
         running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
         contents |= await self._file_copies(request, record)
-        if merged:
+        if merged or files:
             await self._collect_live(record.app)
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
@@ -365,7 +365,7 @@ class Attachments:
             await self._collect(app, run)
             (self.folders(app).runs / run.run_id).unlink(missing_ok=True)
             del known[run.run_id]
-            has_new_files = has_new_files or bool(run.merged and run.work)
+            has_new_files = has_new_files or bool(run.work and (run.merged or run.files))
         if has_new_files:
             await self._refresh(app, [run for run, _ in found if run.role == "replica"])
         return found

@@ -58,7 +58,9 @@ def volumes_for(
         if not _PLAIN_PATH.fullmatch(folder) or sum(each.is_found for each in (*present, *chosen)) >= FOUND_MAX:
             folder, is_own = ".", False
         name = _free_name(folder, {*names, *(each.name for each in (*present, *chosen))})
-        chosen.append(VolumeSpec(name, folder, is_merged=not is_own, is_found=True))
+        # An app may rename uploads into their folder, which fails across a mount.
+        is_mount = is_own and is_database(path)
+        chosen.append(VolumeSpec(name, folder, is_merged=not is_mount, is_found=True))
     return chosen
 
 

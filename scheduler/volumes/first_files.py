@@ -83,7 +83,7 @@ def move_in(work: Path, spec: VolumeSpec, content: Path) -> None:
 def follow_file_name(spec: VolumeSpec, content: Path) -> None:
     """Rename the one file of a `file` volume, with its journals, if the volume's path now ends in another name."""
     wanted, names = _inside(spec, spec.path), [each.name for each in content.iterdir()]
-    files = {database_of(name) for name in names} - {wanted}
+    files = {database_of(name) for name in names if ".conflict-" not in name} - {wanted}
     if wanted in names or len(files) != 1:
         return
     old = files.pop()
@@ -101,7 +101,7 @@ def _take_own(work: Path, spec: VolumeSpec, content: Path) -> None:
     for path, status in entries.items():
         inside = _inside(spec, path)
         if stat.S_ISDIR(status.st_mode):
-            _make_directory(content, inside)
+            app_tree.make_directory(content, inside)
         elif _is_volume_link(work, path, status, content):
             continue
         elif is_written(inventory, path, status):
@@ -120,7 +120,7 @@ def _copy_former(source: FormerVolume, folder: Path, spec: VolumeSpec, content: 
         if not covers(spec, path):
             continue
         if stat.S_ISDIR(status.st_mode):
-            _make_directory(content, _inside(spec, path))
+            app_tree.make_directory(content, _inside(spec, path))
         else:
             copy_checked(folder, stored, content, _inside(spec, path))
 
@@ -156,8 +156,3 @@ def _is_volume_link(work: Path, path: str, status: os.stat_result, content: Path
         return False
     with app_tree.entry(work, path) as place:
         return is_volume_link(place, content.parent)
-
-
-def _make_directory(content: Path, path: str) -> None:
-    with app_tree.directory(content, path, create=True):
-        return

@@ -6,6 +6,7 @@ The source and the app decide what is in that folder, so no link in it is follow
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path, PurePosixPath
@@ -34,18 +35,41 @@ def collect(work: Path, spec: VolumeSpec, content: Path, *, has_ended: bool) -> 
             return
         if not spec.is_file:
             raise FailedError("the app replaced the volume's link with a folder")
-        for suffix in (*JOURNALS, ""):
-            own, kept = Path(f"{place}{suffix}"), content / f"{place.name}{suffix}"
-            if not os.path.lexists(own):
-                kept.unlink(missing_ok=True)
-            elif not (os.path.lexists(kept) and os.path.samestat(own.lstat(), kept.lstat())):
-                share(work, spec.path + suffix, content, kept.name)
+        note = work.with_name(f"collected-{spec.name}")
+        collected = note.read_text() if note.exists() else ""
+        own, kept = _version(place), _version(content / place.name)
+        if own == collected and kept not in ("", own):  # another run has replaced the volume's file since
+            share(content, place.name, work, spec.path)
+        else:
+            if collected and kept not in ("", collected, own):
+                share(content, place.name, content, f"{place.name}.conflict-{secrets.token_hex(3)}")
+            _store(work, spec.path, place, content)
+        note.write_text(_version(place))
         if has_ended:
             sync_file_system(content)
             with replacing(work, spec.path) as fresh:
                 fresh.symlink_to(content / place.name)
             for suffix in JOURNALS:
                 remove(work, spec.path + suffix)
+            note.unlink()
+
+
+def _store(work: Path, path: str, place: Path, content: Path) -> None:
+    for suffix in (*JOURNALS, ""):
+        own, kept = Path(f"{place}{suffix}"), content / f"{place.name}{suffix}"
+        if not _version(own):
+            kept.unlink(missing_ok=True)
+        elif not (_version(kept) and os.path.samestat(own.lstat(), kept.lstat())):
+            share(work, path + suffix, content, kept.name)
+
+
+def _version(path: Path) -> str:
+    """Identify a file's content by its size and time; "" if there is no such file."""
+    try:
+        status = path.lstat()
+    except FileNotFoundError:
+        return ""
+    return f"{status.st_size} {status.st_mtime_ns}"
 
 
 def remove_link(work: Path, path: str, volumes: Path) -> None:

@@ -19,9 +19,10 @@ from typing import NamedTuple
 from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent import app_tree, file_kinds
 from scheduler.agent.app_tree import UnlessGone, join, relative
-from scheduler.agent.written_files import INVENTORY, Files, is_sqlite, read_inventory, written_below
+from scheduler.agent.written_files import INVENTORY, Files, is_sqlite, is_written, read_inventory
 from scheduler.manifest.folder_spec import is_within
 from scheduler.volumes.file_copies import remove, replacing, share, share_new
+from scheduler.volumes.moved_links import replace_moved_links
 
 
 class Stamp(NamedTuple):
@@ -47,9 +48,9 @@ class MergedVolume:
         self._excluded = {path for path in others if path != top and is_within(path, top)}
         self._inventory = read_inventory(work.parent)
         self._record_path = work.with_name(f"merged-{content.name.partition('.')[0]}.json")
-        self._record = self._read_record()
-        self._written = written_below(work, self._inventory, top, self._excluded)
-        self._stored = self._list_volume()
+        self._record, self._known_folders = self._read_record()
+        self._written, self._own_folders = self._list_work()
+        self._stored, self._stored_folders = self._list_volume()
 
     def collect(self, *, with_deletions: bool) -> bool:
         """Put the app's changes into the volume. Return whether there were any.
@@ -57,16 +58,18 @@ class MergedVolume:
         Args:
             with_deletions: False if something other than the app may have removed files from its folder.
         """
-        self._follow_renamed_databases()
+        if self._save_moved_databases():
+            self._written, self._own_folders = self._list_work()
         deleted = [path for path in self._record if path not in self._written] if with_deletions else []
         for path in deleted:
             self._delete(path)
         changed = [path for path, status in self._written.items() if self._is_changed(path, status)]
         new = [relative(path, self._top) for path in changed if path not in self._stored]
         shared = self._note_shared(share_new(self._work, self._top, self._content, ".", new), self._written)
-        for path in set(changed) - shared:
+        for path in sorted(set(changed) - shared):  # a database comes before its journals
             with UnlessGone():
                 self._store(path)
+        self._collect_folders(with_deletions=with_deletions)
         self._write_record()
         return bool(deleted or changed)
 
@@ -86,6 +89,9 @@ class MergedVolume:
                     self._link_database(path)
                 elif file_kinds.database_of(path) not in databases:
                     self._link_file(path)
+        for folder in self._stored_folders - self._own_folders:
+            app_tree.make_directory(self._work, folder)
+        self._known_folders = self._stored_folders
         self._write_record()
 
     def flush(self) -> None:
@@ -100,10 +106,10 @@ class MergedVolume:
         """Leave out rewritten code, and the logs and temporary files in the app's own folder."""
         if path in self._inventory and file_kinds.is_compiled(path):
             return False
-        return self._top != "." or path in self._record or not file_kinds.is_disposable(path)
+        return self._top != "." or path in self._record or not file_kinds.is_scratch_at_top(path)
 
     def _is_changed(self, path: str, status: os.stat_result) -> bool:
-        if not self._is_kept(path) or self._link_target(path):
+        if not self._is_kept(path) or self._is_link_to_volume(path):
             return False
         if path not in self._record:
             return True
@@ -113,32 +119,38 @@ class MergedVolume:
             self._record[path] = _stamp(status), _stamp(status)
         return not is_shared and _stamp(status) != before
 
-    def _link_target(self, path: str) -> str:
-        """Return the path that a link into the volume stands for, or "" for any other file."""
+    def _is_link_to_volume(self, path: str) -> bool:
         if path not in self._written or not stat.S_ISLNK(self._written[path].st_mode):
-            return ""
+            return False
         with UnlessGone(), app_tree.entry(self._work, path) as place:
-            if (target := place.readlink()).is_relative_to(self._content.parent):
-                return join(self._top, "/".join(target.relative_to(self._content.parent).parts[1:]))
-        return ""
+            return place.readlink().is_relative_to(self._content.parent)
+        return False
 
-    def _follow_renamed_databases(self) -> None:
-        """Give a database the name to which the app has renamed its link, before its old name counts as deleted."""
-        for path in list(self._written):
-            old = self._link_target(path)
-            if old in self._stored and self._link_target(old) != old:
-                for suffix in ("", *file_kinds.JOURNALS):
-                    if old + suffix in self._stored:
-                        new = relative(path + suffix, self._top)
-                        share(self._content, relative(old + suffix, self._top), self._content, new)
-                self._link_database(path)
+    def _save_moved_databases(self) -> bool:
+        """Look for the link of each database that is no longer at its path. Return whether one had moved."""
+        linked = [path for path, (own, kept) in self._record.items() if own[1:] != kept[1:] and path in self._stored]
+        gone = [path for path in linked if not self._is_link_to_volume(path)]
+        moved = [path for path in gone if replace_moved_links(self._work, self._content, relative(path, self._top))]
+        return bool(moved)
+
+    def _collect_folders(self, *, with_deletions: bool) -> None:
+        """Keep the app's empty folders too, because some programs need them."""
+        own = {each for each in self._own_folders if self._top != "." or not file_kinds.is_scratch_at_top(f"{each}/")}
+        if with_deletions:
+            self._stored_folders -= self._known_folders
+            for folder in self._known_folders - own:
+                app_tree.remove_if_empty(self._content, relative(folder, self._top))
+        for folder in own:
+            app_tree.make_directory(self._content, relative(folder, self._top))
+        self._stored_folders = self._stored_folders | own
+        self._known_folders = own
 
     def _store(self, path: str) -> None:
         inside, stored, known = relative(path, self._top), self._stored.get(path), self._record.get(path)
         if stored is not None and not os.path.samestat(stored, self._written[path]):
             is_unseen = known is None or known[1].inode != stored.st_ino
-            if is_unseen and self._is_provided(path):  # another run wrote it at the same time
-                self._rename_conflict(path)
+            if is_unseen and self._is_provided(path) and file_kinds.database_of(path) == path:
+                self._rename_conflict(path)  # another run wrote it at the same time
             self._remove_journals(path)
         for parent in map(str, PurePosixPath(path).parents):
             if parent in self._stored:
@@ -165,7 +177,7 @@ class MergedVolume:
         remove(self._content, inside)
         del self._stored[path]
         self._remove_journals(path)
-        app_tree.remove_empty_parents(self._content, inside)
+        app_tree.remove_if_empty(self._content, inside.rpartition("/")[0])
 
     def _remove_journals(self, path: str) -> None:
         """Remove the journals of a database that is gone. SQLite would apply them to its successor."""
@@ -183,7 +195,7 @@ class MergedVolume:
 
     def _is_provided(self, path: str) -> bool:
         """Return whether the app sees the volume's file, and not one that its release has at that path."""
-        return path not in self._inventory or file_kinds.holds_records(path)
+        return path not in self._inventory or not file_kinds.is_compiled(path)
 
     def _link_file(self, path: str) -> None:
         status, known, stored = self._written.get(path), self._record.get(path), self._stored[path]
@@ -220,26 +232,35 @@ class MergedVolume:
             self._record[path] = _stamp(status), _stamp(status)
         return paths
 
-    def _list_volume(self) -> Files:
-        def skips(inside: str) -> bool:
-            return file_kinds.is_cache_folder(join(self._top, inside)) or join(self._top, inside) in self._excluded
+    def _skips(self, folder: str) -> bool:
+        return folder in self._excluded or file_kinds.is_cache_folder(folder)
 
-        entries = app_tree.walk(self._content, ".", skips).items()
-        files = {join(self._top, path): status for path, status in entries if not stat.S_ISDIR(status.st_mode)}
-        return {path: status for path, status in files.items() if path not in self._excluded}
+    def _list_work(self) -> tuple[Files, set[str]]:
+        """Return the files that the app has written, and the empty folders."""
+        files, folders = self._split(app_tree.walk(self._work, self._top, self._skips))
+        return {path: status for path, status in files.items() if is_written(self._inventory, path, status)}, folders
 
-    def _read_record(self) -> dict[str, tuple[Stamp, Stamp]]:
+    def _list_volume(self) -> tuple[Files, set[str]]:
+        entries = app_tree.walk(self._content, ".", lambda inside: self._skips(join(self._top, inside)))
+        return self._split({join(self._top, path): status for path, status in entries.items()})
+
+    def _split(self, entries: Files) -> tuple[Files, set[str]]:
+        folders = {path for path, status in entries.items() if stat.S_ISDIR(status.st_mode)}
+        files = {path: status for path, status in entries.items() if path not in folders and path not in self._excluded}
+        return files, folders - {path.rpartition("/")[0] for path in entries}
+
+    def _read_record(self) -> tuple[dict[str, tuple[Stamp, Stamp]], set[str]]:
         try:
-            folder_id, files = json.loads(self._record_path.read_bytes())
+            folder_id, files, folders = json.loads(self._record_path.read_bytes())
         except (FileNotFoundError, ValueError):  # a power cut may truncate it; then no file counts as deleted
-            return {}
+            return {}, set()
         if folder_id != self._folder_id():
-            return {}
-        return {path: (Stamp(*own), Stamp(*kept)) for path, (own, kept) in files.items()}
+            return {}, set()
+        return {path: (Stamp(*own), Stamp(*kept)) for path, (own, kept) in files.items()}, set(folders)
 
     def _write_record(self) -> None:
         fresh = self._record_path.with_suffix(".new")
-        fresh.write_text(json.dumps([self._folder_id(), self._record]))
+        fresh.write_text(json.dumps([self._folder_id(), self._record, sorted(self._known_folders)]))
         fresh.rename(self._record_path)
 
     def _folder_id(self) -> int:

@@ -81,7 +81,11 @@ def collect(run: VolumeRun, volumes: Path, path: str, *, has_ended: bool) -> Non
 
 
 def refresh(run: VolumeRun, volumes: Path) -> None:
-    """Give a running replica the files that another run has put into its `writes` volumes."""
+    """Give a running replica the files that another run has put into its `file` and `writes` volumes."""
+    if not run.work:
+        return
+    for path in run.files:
+        collect(run, volumes, path, has_ended=False)
     for path in run.merged:
         if (volume := _merged(run, volumes, path)) is not None:
             volume.collect(with_deletions=True)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import tarfile
+from contextlib import suppress
+from http.client import HTTPException
 from pathlib import Path
 
 import pytest
 
 from bench.meshes import scratch
 from tests.e2e.cluster import Daemon, cluster, wait_until
-from tests.e2e.scribe_app import Scribe
+from tests.e2e.scribe_app import SOURCE, Scribe
 from tests.tools.restic import require_restic
 
 pytestmark = pytest.mark.deadline(600)
@@ -170,3 +172,41 @@ def test_unused_volumes_come_to_the_node_where_the_app_has_written(tmp_path: Pat
         app.deploy("node: n2\nenv: {MODE: live}")
         assert app.ask("rows", "app.db") == ["row"]
         assert {each["node"] for each in app.node.client.get("/v1/volumes")["volumes"]} == {"n2"}
+
+
+@pytest.mark.nightly
+def test_a_shipped_file_that_the_start_command_fills_in_is_no_data(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "filled")
+    for word in ("one", "two"):
+        app.edit(files={"config.json": f"{word} @URL@"})
+        text = f"name: filled\ncommand: sed -i s/@URL@/url-{word}/ config.json; exec python scribe.py\n"
+        (app.folder / "app.yaml").write_text(text)
+        app.must("deploy", app.folder)
+        assert app.ask("get", "config.json") == f"{word} url-{word}"
+        app.ask("put", "note.txt", word)
+
+
+@pytest.mark.nightly
+def test_files_whose_volume_could_not_be_created_outlast_a_stop(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "blocked")
+    app.deploy()
+    app.ask("put", "pictures/cat.png", "cat")
+    (node.home / "volumes").mkdir(mode=0o711, exist_ok=True)
+    (obstacle := node.home / "volumes/blocked").touch()
+    assert "cannot put the files of blocked into a volume" in app.command("deploy", app.folder).err
+    app.must("apps", "stop", "blocked")
+    obstacle.unlink()
+    app.must("apps", "start", "blocked")
+    assert app.ask("get", "pictures/cat.png") == "cat"
+
+
+@pytest.mark.nightly
+def test_the_fix_for_an_app_that_keeps_crashing_gets_its_data(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "crash")
+    app.deploy(files={"scribe.py": "import os; assert not os.path.exists('pics/boom')\n" + SOURCE})
+    app.ask("put", "pics/boom", "kept")
+    with suppress(HTTPException, OSError):
+        node.get("crash", "/exit")
+    wait_until("it crashes", lambda: node.client.get("/v1/apps/crash")["placed"][0]["restarts"] >= 2)
+    app.deploy()
+    assert app.ask("get", "pics/boom") == "kept"

@@ -34,6 +34,8 @@ def act(verb, path="", text=""):
         return Path(path).read_text() if Path(path).exists() else None
     elif verb == "delete":
         Path(path).unlink(missing_ok=True)
+    elif verb == "exit":
+        os._exit(1)
     elif verb == "insert":
         database(path).execute("INSERT OR IGNORE INTO rows VALUES (?)", (text,))
     elif verb == "rows":

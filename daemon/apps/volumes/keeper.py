@@ -68,8 +68,6 @@ class Keeper:
                 await self.claim_home(app, data)
                 await self._amend(plan, added)
                 await self.attach(replica)
-            elif any(each.is_merged or each.is_found for each in plan.volumes):
-                await self.link_databases(replica)
             return added
 
     async def link_databases(self, replica: Replica) -> None:
@@ -145,10 +143,13 @@ class Keeper:
 
     async def attach(self, replica: Replica) -> None:
         """Restart a replica whose release has gained volumes, and wait until those exist."""
-        if not self._lacks_volumes(replica):
+        has_failed = replica.has_files and bool(replica.plan.volumes) and not self._has_folders(replica.plan)
+        if not self._lacks_volumes(replica) and not has_failed:
             return
         wait, app = self._core.change_signal.reader(), replica.plan.app
         with trio.move_on_after(ATTACH_S):
+            if replica.report.health in (ReplicaHealth.BACKING_OFF, ReplicaHealth.FAILED):
+                await replica.restart_in_place()
             while self._lacks_volumes(replica):
                 await replica.restart_in_place()
                 await wait(trio.current_time() + CHECK_EVERY_S)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import trio
@@ -118,6 +119,9 @@ class WrittenData:
 
         if any(each.is_merged or each.is_file or each.is_found for each in plan.volumes):
             await self._attachments().collect(plan.app)  # unlike `release`, it fails if a file has not been collected
+        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        created = [each for each in plan.volumes if record is not None and record.volume(each.name) is not None]
+        plan = replace(plan, volumes=tuple(created))
         assignment = self._core.ledger.state.assignments.get(plan.replica_id)
         is_assigned = assignment is not None and assignment.index == plan.assignment_index
         if is_assigned or not self._may_keep(plan.app):
@@ -125,7 +129,7 @@ class WrittenData:
         try:
             if data := (await written_files(plan, self._runner.context, folder)).data:
                 return await self._keeper.keep_ended(plan, folder, data)
-        except FreecloudError as error:
+        except (FreecloudError, OSError) as error:  # they stay in the folder, for a successor or to be set aside
             self._core.events.add("volume.failed", f"cannot keep the files of {plan.replica_id} in a volume: {error}")
         return plan.volumes
 

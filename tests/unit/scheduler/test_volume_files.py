@@ -14,7 +14,7 @@ from scheduler.agent.written_files import write_inventory
 from scheduler.manifest.found_volumes import inherit_volumes, with_added
 from scheduler.manifest.manifest import FormerVolume, VolumeSpec
 from scheduler.manifest.manifest_reader import parse
-from scheduler.volumes import first_files
+from scheduler.volumes import first_files, links
 from scheduler.volumes.choice import can_take_over, volumes_for
 from scheduler.volumes.merged import MergedVolume
 
@@ -134,6 +134,45 @@ def test_a_database_becomes_a_link_with_its_journal_and_survives_a_rename(tmp_pa
     assert rows(start(replica(tmp_path, "b"), content) / "old.db") == [(1,)]
 
 
+def test_a_database_whose_link_was_moved_into_another_volume_goes_there(tmp_path, content):
+    crashed_database((work := replica(tmp_path, "a")) / "app.db")
+    start(work, content)
+    (archive := content.with_name("archive.2")).mkdir()
+    (work / "app.db").rename(archive / "old.db")
+    collect(work, content)
+    assert (rows(archive / "old.db"), list(content.iterdir())) == ([(1,)], [])
+
+
+def test_names_do_not_decide_below_the_top_and_empty_folders_are_kept(tmp_path, content):
+    files = dict.fromkeys(["store/000003.log", "uploads/temp/a", "uploads/geo-cache/a", "data/sessions/a.json"], "x")
+    work = start(replica(tmp_path, "a", RELEASE | {"todos.conf": "shipped"}), content)
+    write(work, files | {"todos.conf": "changed", "logs/a.txt": "", "tmp/b": ""})
+    for folder in ("repo/refs/heads", "gone/soon"):
+        (work / folder).mkdir(parents=True)
+    collect(work, content)
+    shutil.rmtree(work / "gone")
+    collect(work, content)
+    new = start(replica(tmp_path, "b", RELEASE | {"todos.conf": "shipped"}), content)
+    assert texts(new) == RELEASE | files | {"todos.conf": "changed"}
+    assert (new / "repo/refs/heads").is_dir() and not (new / "gone").exists()
+
+
+def test_a_job_and_a_replica_that_both_rename_over_a_file_volume_lose_nothing(tmp_path, content):
+    spec, server, job = VolumeSpec("files", "s", is_file=True), replica(tmp_path, "server"), replica(tmp_path, "job")
+
+    def save(work, text, *, has_ended):
+        write(work, {"s": text})
+        links.collect(work, spec, content, has_ended=has_ended)
+
+    save(server, "1", has_ended=False)
+    save(job, "22", has_ended=True)
+    links.collect(server, spec, content, has_ended=False)
+    assert ((server / "s").read_text(), texts(content)) == ("22", {"s": "22"})
+    save(job, "333", has_ended=True)
+    save(server, "4444", has_ended=True)
+    assert sorted(texts(content).values()) == ["333", "4444"]
+
+
 def test_no_link_of_the_app_or_of_a_volume_is_followed(tmp_path, content):
     write(outside := tmp_path / "outside", {"secret": "kept"})
     (content / "a").symlink_to(outside)
@@ -177,10 +216,10 @@ def test_a_file_that_a_volume_would_hide_is_kept_beside_the_volumes_own(tmp_path
     [
         (["instance/app.db", "instance/app.db-wal"], {"instance": "path"}),
         (["app.db", "media/a/b.png"], {".": "writes"}),
-        (["static/uploads/a.png"], {"static/uploads": "path"}),
+        (["static/uploads/a.png"], {"static/uploads": "writes"}),
         (["static/2027/a.png", "static/b.png"], {"static": "writes"}),
         (["a\nb/c"], {".": "writes"}),
-        ([f"{name}/x" for name in "abcdef"], {**dict.fromkeys("abcd", "path"), ".": "writes"}),
+        ([f"{name}/x" for name in "abcdef"], dict.fromkeys("abcd.", "writes")),
     ],
 )
 def test_a_folder_with_files_of_the_release_is_never_a_mount(data, expected):

@@ -7,7 +7,10 @@ from contextlib import closing
 
 import pytest
 
+from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.start_output import StartOutput
 from scheduler.agent.written_files import find_written, read_inventory, write_inventory
+from tests.unit.scheduler_runtime.test_mount_points import PLAN
 
 RELEASE = ["app.py", "static/site.css", "static/img/logo.png", "db.json", "uploads/.gitkeep", "package-lock.json"]
 
@@ -35,16 +38,32 @@ def look(work, excluded=()):
         [],
         ["blog/__pycache__/views.cpython-311.pyc", "debug.log", "logs/django.txt", "app.log.1", "gunicorn.pid"],
         ["staticfiles/admin/img/yes.svg", ".gunicorn/ctl", "django_cache/a.djcache", "celerybeat-schedule.db"],
-        ["static/admin/css/base.css", "static/admin/img/LICENSE", "static/CACHE/css/output.css"],
         [".next/cache/images/a.webp", ".next/server/app/index.html", ".config/nextjs-nodejs/config.json"],
         [".npm/_logs/debug-0.log", "node_modules/.cache/x", ".npm/_update-notifier-last-checked", "package-lock.json"],
         ["flask_session/2029240f", "static/.webassets-cache/a", "tmp/upload-1", ".cache/pip/a", "http_cache.sqlite"],
-        [".bash_history", ".python_history", "nohup.out", "dist/main.js", "dist/index.html"],
+        [".bash_history", ".python_history", "nohup.out"],
     ],
 )
-def test_caches_logs_and_generated_assets_are_no_changes(work, paths):
+def test_caches_logs_and_temporary_files_are_no_changes(work, paths):
     write(work, *paths)
     assert look(work).changes == ()
+
+
+async def test_the_output_of_a_start_counts_as_the_releases_and_later_changes_do_not(work):
+    write(work, "static/site.css", "notes.txt", text="of an earlier run")
+    output = StartOutput(PLAN, ReplicaFolder(work.parent))
+    await output.begin()
+    write(work, "db.json", "static/site.css", "static/admin/base.css", "static/admin/LICENSE", "key.txt")
+    output.end()
+    await output.record()
+    assert look(work).changes == ("key.txt", "notes.txt", "static/site.css")
+    write(work, "db.json", text="a row")
+    assert look(work).data == ("db.json", "key.txt", "notes.txt")
+
+
+def test_assets_that_appear_later_are_no_data_but_are_set_aside(work):
+    write(work, "dist/index.html", "dist/main.js")
+    assert (look(work).changes, look(work).data) == (("dist/index.html", "dist/main.js"), ())
 
 
 @pytest.mark.parametrize(
@@ -81,7 +100,7 @@ def test_collected_files_of_the_release_are_no_uploads_in_a_folder_of_any_name(t
     write_at(work, 100, f"static_root/{folder}/site.css", f"static_root/{folder}/cv.pdf")
     write_at(work, 101, f"static_root/{folder}/site.0ebcd2e1d497.css.gz", text="compressed")
     write_at(work, 102, f"static_root/{folder}/cv.764efa883dda.pdf", "static_root/staticfiles.json")
-    assert look(work).changes == ()
+    assert look(work).data == ()
 
     write_at(work, 103, f"static_root/{folder}/new.pdf", f"static_root/{folder}/cv.pdf", text="uploaded")
     assert look(work).data == (f"static_root/{folder}/cv.pdf", f"static_root/{folder}/new.pdf")
@@ -104,7 +123,7 @@ def test_collected_files_of_a_package_are_no_uploads(work):
     write_at(work, 100, "static/admin/base.css")
     write_at(work, 101, "static/editor/uploadimage/plugin.js", "static/editor/uploadimage/icon.png")
     write_at(work, 102, "static/editor/editor.js")
-    assert look(work).changes == ()
+    assert look(work).data == ()
 
 
 def test_an_upload_stays_data_when_the_assets_beside_it_are_generated_again(work):

@@ -170,7 +170,7 @@ async def install_python(
         arguments = await trio.to_thread.run_sync(_prepare, workspace, venv, wanted, install)
         if lock is not None:
             title += " and those that the mesh has recorded" if wanted.lock else ", with the recorded versions"
-            arguments += ["-c", str(await write_constraints(workspace, lock))]
+            arguments += ["--constraint", str(await write_constraints(workspace, lock))]
         command = (*script, "with-pip" if with_pip else "new", *arguments)
         with locks.following([lock]):
             await workspace.run("install", title, command, variables, writable=[venv])

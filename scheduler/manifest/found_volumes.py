@@ -12,7 +12,7 @@ from dataclasses import replace
 from scheduler.manifest.detected_volumes import check_may_have_volumes, is_detected
 from scheduler.manifest.folder_spec import HostFolder, is_within
 from scheduler.manifest.manifest import STATIC, FormerVolume, Manifest, VolumeSpec
-from scheduler.manifest.volumes import hides, with_specs
+from scheduler.manifest.volume_specs import hides, with_specs
 
 SOURCES_MAX = 16
 

@@ -15,7 +15,7 @@ from pathlib import PurePosixPath
 from mesh.errors import UsageError
 from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, Manifest, VolumeSpec
-from scheduler.manifest.volumes import with_specs
+from scheduler.manifest.volume_specs import with_specs
 
 OPT_OUT = "`volumes: {}`"
 

@@ -18,7 +18,7 @@ from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT, AppKind, G
 from scheduler.manifest.manifest_reader import parse
 from scheduler.manifest.published import LOOPBACK_HOST, host_of, published, without_ports
 from scheduler.manifest.settings import settings_of
-from scheduler.manifest.volumes import hides, with_specs
+from scheduler.manifest.volume_specs import hides, with_specs
 
 
 def with_access_of(target: Manifest, current: Manifest) -> Manifest:

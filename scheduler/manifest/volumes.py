@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -15,10 +15,10 @@ from scheduler.manifest.manifest import (
     VOLUME_NAME,
     VOLUMES_MAX,
     Manifest,
-    Rollout,
     VolumeSpec,
 )
 from scheduler.manifest.manifest_fields import Section, duration_of, pairs_of, text_of
+from scheduler.manifest.volume_specs import hides, with_specs
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, describe, mistake
 
 KINDS = ("path", "file", "writes")
@@ -55,19 +55,6 @@ def with_volumes(top: Section, manifest: Manifest) -> Manifest:
         return replace(manifest, discards_files=True)
     _check_app(top, manifest)
     return with_specs(manifest, volumes)
-
-
-def hides(outer: VolumeSpec, inner: VolumeSpec) -> bool:
-    """Return whether a volume of a process app leaves no room for another. Only `writes` can have others inside."""
-    if outer.is_merged:
-        return outer.path == inner.path
-    return PurePosixPath(inner.path).is_relative_to(outer.path)
-
-
-def with_specs(manifest: Manifest, volumes: Iterable[VolumeSpec]) -> Manifest:
-    """Give a manifest these volumes. Its replica is then replaced in place, whatever `rollout` says."""
-    rollout = replace(manifest.rollout, max_unavailable=Rollout().max_unavailable, max_surge=Rollout().max_surge)
-    return replace(manifest, volumes=tuple(sorted(volumes, key=lambda each: each.name)), rollout=rollout)
 
 
 def _check_app(top: Section, manifest: Manifest) -> None:

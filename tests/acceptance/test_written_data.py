@@ -193,7 +193,9 @@ def test_files_whose_volume_could_not_be_created_outlast_a_stop(node: Daemon, tm
     app.ask("put", "pictures/cat.png", "cat")
     (node.home / "volumes").mkdir(mode=0o711, exist_ok=True)
     (obstacle := node.home / "volumes/blocked").touch()
-    assert "cannot put the files of blocked into a volume" in app.command("deploy", app.folder).err
+    problem = "cannot put the files of blocked into a volume"
+    wait_until("status names it", lambda: problem in " ".join(node.status()["warnings"]), limit_s=180)
+    assert problem in app.command("deploy", app.folder).err
     app.must("apps", "stop", "blocked")
     obstacle.unlink()
     app.must("apps", "start", "blocked")

@@ -11,7 +11,7 @@ import zipfile
 from contextlib import suppress
 
 from mesh.errors import FreecloudError
-from scheduler.bundles.archive import Limits, inspect
+from scheduler.bundles.archive import Limits, inspect, skim
 
 LIMITS = Limits(entries_max=6, bytes_max=4096)
 NAMES = ("a", "b/c", "b", "../x", "/x", "./d", ".", "a\\b", "x" * 300, "d/" * 40 + "e", "é")
@@ -25,6 +25,9 @@ def sources(raw: bytes) -> None:
         file.write(gzip.compress(raw[1:], 1) if raw[:1] == b"T" else raw)
         file.seek(0)
         inspect(file, LIMITS)
+        for bytes_of in (lambda path, size_bytes: 0, lambda path, size_bytes: 2):
+            file.seek(0)
+            skim(file, bytes_of, LIMITS)
 
 
 def made_up(_: bytes, rng: random.Random) -> bytes:

@@ -45,9 +45,10 @@ def _is_used(services: Services) -> bool:
 
 
 def status_warnings(services: Services) -> list[str]:
+    unkept = services.volumes.written.warnings()
     if not _is_used(services):
-        return []
-    return list(warnings.status_warnings(services))
+        return unkept
+    return [*warnings.status_warnings(services), *unkept]
 
 
 def node_hooks(services: Services) -> NodeHooks | None:

@@ -16,7 +16,7 @@ from daemon.apps.detection.project import Project
 from scheduler.manifest.detected_volumes import check_may_have_volumes, is_detected, unkept_data
 from scheduler.manifest.image_volumes import volume_name
 from scheduler.manifest.manifest import STATIC, VOLUMES_MAX, Manifest, VolumeSpec
-from scheduler.manifest.volumes import with_specs
+from scheduler.manifest.volume_specs import with_specs
 
 ADDED_MAX = VOLUMES_MAX - 1
 """No volume is added to an app with this many, which leaves room for the data that its node finds."""

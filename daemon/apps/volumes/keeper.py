@@ -63,7 +63,8 @@ class Keeper:
             plan, folder = replica.plan, replica.folder
             data = (await written_files(plan, self._runner.context, folder)).data
             added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
-            added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
+            if self._manifest(app).installation is None:  # a catalog entry states its volumes
+                added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
             if added:
                 await self.claim_home(app, data)
                 await self._amend(plan, added)

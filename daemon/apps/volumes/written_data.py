@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from scheduler.volumes.attachments import Attachments
 
 LOOK_EVERY_S = 60.0
-LOOK_SHARE_MAX = 0.001
+LOOK_SHARE_MAX = 0.01
 """Of one core. The regular look is rarer on a node with large folders."""
 
 APPS_AT_ONCE = 4
@@ -146,22 +146,30 @@ class WrittenData:
             await trio.sleep(pause_s)
             began = trio.current_time()
             replicas = [each for each in self._runner.replicas() if self._is_settled(each)]
-            self._failures = {each.plan.replica_id: self._failures.get(each.plan.replica_id, "") for each in replicas}
+            self._failures = {key: text for key, text in self._failures.items() if self._runner.replica(key)}
             has_restarted = False
             for replica in replicas:
                 with Isolation(f"looking at the folder of {replica.plan.replica_id}"), suppress(UpgradeNeeded):
                     has_restarted |= await self._look_at(replica)
             if not has_restarted:
-                pause_s = min(max(LOOK_EVERY_S, (trio.current_time() - began) / LOOK_SHARE_MAX), 15 * LOOK_EVERY_S)
+                pause_s = min(max(LOOK_EVERY_S, (trio.current_time() - began) / LOOK_SHARE_MAX), 5 * LOOK_EVERY_S)
 
     async def _look_at(self, replica: Replica) -> bool:
+        replica_id = replica.plan.replica_id
         try:
-            return bool(await self._keeper.keep(replica, ()))
+            added = await self._keeper.keep(replica, ())
         except (FailedError, UnavailableError, OSError) as error:
-            if self._failures.get(replica.plan.replica_id) != str(error):
-                self._failures[replica.plan.replica_id] = str(error)
-                self._core.events.add("volume.failed", f"cannot keep the files of {replica.plan.app}: {error}")
+            text = f"cannot keep the files that {replica.plan.app} has written: {error}"
+            if self._failures.get(replica_id) != text:
+                self._failures[replica_id] = text
+                self._core.events.add("volume.failed", text)
             return False
+        self._failures.pop(replica_id, None)
+        return bool(added)
+
+    def warnings(self) -> list[str]:
+        """Return why the regular look could not give a volume to the data of this node's replicas."""
+        return [text for replica_id, text in self._failures.items() if self._runner.replica(replica_id) is not None]
 
     def _is_settled(self, replica: Replica) -> bool:
         app, state = replica.plan.app, self._core.ledger.state

@@ -216,7 +216,7 @@ def test_the_warnings_of_a_rollout_are_logged(node, caplog) -> None:
 
 def test_an_image_is_deployed_with_the_manifest_that_the_node_chooses(node) -> None:
     detected = whole({"name": "web", "manifest": "name: web\nimage: web:1\nport: 80\n"})
-    only = node(detected, whole(problem("not-found", "missing"), 404), whole({}), lines(HEALTHY))
+    only = node(detected, whole(problem("not-found", "missing"), 404), whole({}), whole({}), lines(HEALTHY))
     with connect(only) as cloud:
         cloud.apps.deploy(image="web:1", port=81)
     assert json.loads(only.seen[-1][2])["manifest"] == "name: web\nimage: web:1\nport: 81\n"

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a client shows of the source that it would upload, so that the plan has the volumes for its data."""
+    """A client's excerpt of the source that it would upload, so that the plan has the volumes for its data."""
 
     paths: Sequence[str]
     texts: Mapping[str, str]  # of the files that earlier plans wanted

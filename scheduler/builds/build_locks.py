@@ -72,7 +72,7 @@ class BuildLocks:
         self._log = log
         self._followed: dict[str, DependencyLock | None] = {}
         self.installed: list[DependencyLock] = []
-        """What the build has installed so far."""
+        """The packages that the build has installed so far."""
 
     async def find(self, listed: DependencyList) -> DependencyLock | None:
         """Return the lock that an install of this list must follow, if there is one."""

@@ -34,6 +34,6 @@ def test_a_removed_app_gets_its_stored_volume_back_and_can_be_purged(page, mesh,
     page.get_by_role("button", name="Purge ledger").click()
     expect(page.get_by_role("list", name="Effects")).to_contain_text("Deletes the volume ledger/data")
     page.get_by_label("Type ledger to confirm").fill("ledger")
-    page.get_by_role("button", name="Delete for good").click()
+    page.get_by_role("button", name="Delete permanently").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert node.client.get("/v1/removed-apps", name="ledger")["apps"] == []

@@ -1,4 +1,4 @@
-"""Where a process app or a container has the data that its source shows, and which volume would keep it there."""
+"""Locates the data that the source of a process app or a container shows, and chooses the volume that keeps it."""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ class Place(NamedTuple):
 
 
 class Runtime(NamedTuple):
-    """How an app runs, as far as that decides where its data is."""
+    """The facts of an app's run that decide where its data is."""
 
     command: str
     variables: Mapping[str, str | None]  # with None for a value that is secret
@@ -233,8 +233,10 @@ class Search:
 
     def _store_places(self, title: str) -> list[Place]:
         """List the files that the app writes with one kind of store. One named for tests counts only if it is alone."""
+        if title not in _PATH_FOLLOWS:
+            return []
         places = []
-        for value, file in self._values(_PATH_FOLLOWS[title]) if title in _PATH_FOLLOWS else ():
+        for value, file in self._values(_PATH_FOLLOWS[title]):
             if title == JSON and not value.endswith(".json"):
                 continue
             found = [place for place in self._file_places(value, file, title) if not _NOT_DATA.search(place.path)]

@@ -1,4 +1,4 @@
-"""What detection must know of an app's next release before a node has drafted it: its variables and its volumes."""
+"""Reads the variables and volumes of an app's next release, which detection needs before a node has drafted it."""
 
 from __future__ import annotations
 

@@ -153,7 +153,7 @@ def deployed_images(services: AppComponents, app: str, manifest: Manifest) -> tu
 
 
 async def keep_images(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine]) -> list[str]:
-    """Return the digests that an app with volumes keeps, because a newer program may convert its data for good."""
+    """Return the digests that an app with volumes keeps, because a newer program may convert its data irreversibly."""
     images = deployed_images(services, manifest.name, manifest) if manifest.volume_app else ()
     if images and manifest.container is not None:
         text = f"keeping the deployed image of {manifest.container.image}, because the app has volumes"

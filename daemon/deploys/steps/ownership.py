@@ -26,7 +26,7 @@ OTHER_PROJECT = "app.other-project"
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """What a deploy says about its project. Without an identity, nothing can be checked."""
+    """A deploy's description of its project. Without an identity, nothing can be checked."""
 
     identity: Identity | None = None
     may_replace: bool = False  # the user has named the app

@@ -48,7 +48,7 @@ it("shows what a purge deletes and keeps, and deletes only after the name is typ
     "Keeps the bucket media, which is also used by shop",
     "Deletes the secret KEY of blog",
   ]);
-  const submit = screen.getByRole<HTMLButtonElement>("button", { name: "Delete for good" });
+  const submit = screen.getByRole<HTMLButtonElement>("button", { name: "Delete permanently" });
   expect([submit.disabled, apps.length]).toEqual([true, 1]);
   await userEvent.type(screen.getByLabelText("Type blog to confirm"), "blog");
   await userEvent.click(submit);

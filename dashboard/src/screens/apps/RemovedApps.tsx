@@ -88,7 +88,7 @@ function PurgeDialog({ name, onClose }: { name: string; onClose: () => void }) {
       title={`Purge ${name}?`}
       description="This deletes its data, secrets and settings, and cannot be undone."
       command={command("apps", "purge", name)}
-      submitLabel="Delete for good"
+      submitLabel="Delete permanently"
       destructive
       canSubmit={!!preview.data && typed.trim() === name}
       perform={async () => {

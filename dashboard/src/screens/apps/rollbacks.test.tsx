@@ -45,7 +45,7 @@ it("names what a rollback keeps, and restores secrets only if asked", async () =
     secrets: ["KEY"],
     warnings: ["public stays in force as false"],
   };
-  const post = vi.spyOn(api, "POST").mockResolvedValue({ data, response: new Response() });
+  const post = vi.spyOn(api, "POST").mockResolvedValue({ data, response: new Response() } as never);
   render(<RollbackDialog name="shop" to={1} onClose={() => undefined} />);
   await screen.findByText(/stays in force as false/);
   const restore = screen.getByRole<HTMLInputElement>("checkbox", { name: /Restore the earlier values of KEY/ });

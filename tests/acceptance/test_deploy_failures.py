@@ -74,7 +74,7 @@ class Site:
         resources = {"cpu": 0.1} | manifest.pop("resources", {})
         defaults = {"name": name, "command": "python app.py", "resources": resources}
         (project / "app.yaml").write_text(json.dumps(defaults | manifest))
-        return self.mesh.nodes[0].run("deploy", "--manifest", str(project / "app.yaml"), *flags)
+        return self.mesh.nodes[0].run("deploy", "--manifest", str(project / "app.yaml"), "--name", name, *flags)
 
     def run(self, *words: str) -> str:
         done = self.mesh.nodes[1].run(*words)

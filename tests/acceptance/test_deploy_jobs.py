@@ -103,7 +103,7 @@ def deploy_folder(node, folder, name):
 def test_a_slow_deploy_undoes_neither_a_later_deploy_nor_a_removal(node, server, tmp_path):
     with server.paused():
         for name in ("overtaken", "removed"):
-            with fetching(node, site(server, name)):
+            with fetching(node, site(server, name), "--name", name):
                 deploy_folder(node, tmp_path, name)
         node.client.delete("/v1/apps/removed")
     wait_until("the slow deploys have ended", lambda: not deploys(node))

@@ -77,7 +77,7 @@ def test_a_container_keeps_its_layer_until_a_new_release_sets_it_aside(mesh, tmp
     assert wait_set_aside(node)["name"] == "replica-4"
 
 
-def test_replicas_restart_on_their_own_files_which_outlast_a_drain_and_delay_no_removal(mesh, tmp_path):
+def test_replicas_restart_on_their_own_files_which_outlast_a_move_and_delay_no_removal(mesh, tmp_path):
     first, second = mesh.start(2)
     (tmp_path / "web").mkdir()
     (tmp_path / "web/app.py").write_text(SERVER)
@@ -95,10 +95,13 @@ def test_replicas_restart_on_their_own_files_which_outlast_a_drain_and_delay_no_
             run(first, "apps", verb, "web")
         assert {name: path.read_text() for name, path in notes().items()} == {name: name for name in homes}
 
-    run(first, "nodes", "drain", second.name, "--wait")
+    assert "has written data that no volume keeps: note" in first.run("nodes", "drain", second.name).err
+    run(second, "down")
+    assert second.up().status == 0
     folder = wait_set_aside(first)
     assert (folder["node"], bool(folder["expires_at"])) == (second.name, True)
     assert exported(first, "web", tmp_path / "web-files.tar") == {"note": (second.name.encode(), 0)}
+    run(first, "nodes", "drain", second.name, "--wait")
     run(first, "nodes", "remove", second.name)
     assert not run_volumes(first, "list")["set_aside"]
 

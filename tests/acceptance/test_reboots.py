@@ -13,7 +13,7 @@ from daemon.config.home import Home
 from scheduler.runtimes.procfs import processes_with, read_file
 from tests.e2e import notes_app
 from tests.e2e.cluster import cluster, wait_until
-from tests.e2e.notes_app import ask, writers
+from tests.e2e.notes_app import ask, runs_in, writers
 from tests.e2e.shutdown import AS_SERVICE, shutting_down
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import require_restic
@@ -61,7 +61,7 @@ def allow_web(node):
 def finish_move(mesh, target):
     def is_healthy():
         for pid in processes_with("FREECLOUD_APP=web"):
-            is_ours = os.fsencode(mesh.folder) in read_file(f"/proc/{pid}/environ")
+            is_ours = runs_in(pid, mesh.folder)
             if is_ours and read_file(f"/proc/{pid}/cmdline").split(b"\0")[:2] == [b"python", b"web.py"]:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGWINCH)

@@ -24,6 +24,7 @@ def test_a_removed_app_gets_its_stored_volume_back_and_can_be_purged(page, mesh,
     review(page)
     expect(page.get_by_role("button", name="Deploy ledger")).to_be_disabled()
     page.get_by_role("checkbox", name="Use the data that ledger still has").check()
+    page.get_by_label("Replace ledger with this project").check()  # without Git, an upload is not known as the folder
     click(page, "Deploy ledger")
     assert "data/row" in answer_of(node, "ledger")["files"]
 

@@ -85,12 +85,17 @@ def ask(node, app: str, path: str, timeout: float = 10.0):
     return wait_until(f"{app} answers {path}", answered, limit_s=120)[0]
 
 
+def runs_in(pid: int, folder: Path) -> bool:
+    """Return whether an app's process belongs to a node in this folder. Under /app, only its mounts tell."""
+    return any(os.fsencode(folder) in read_file(f"/proc/{pid}/{name}") for name in ("environ", "mountinfo"))
+
+
 def writers(app: str, folder: Path) -> set[int]:
     """Return the app's processes among the nodes in this folder."""
     found = set()
     for pid in processes_with(f"FREECLOUD_APP={app}"):
         is_app = read_file(f"/proc/{pid}/cmdline").split(b"\0")[:2] == [b"python", b"notes.py"]
-        if is_app and os.fsencode(folder) in read_file(f"/proc/{pid}/environ"):
+        if is_app and runs_in(pid, folder):
             found.add(pid)
     return found
 

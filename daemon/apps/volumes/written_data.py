@@ -15,7 +15,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from gossip.record import ReplicaHealth
-from mesh.errors import FailedError, FreecloudError, UnavailableError, UpgradeNeeded
+from mesh.errors import FailedError, FreecloudError, OutcomeUnknown, UnavailableError, UpgradeNeeded
 from mesh.faults import Isolation
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.agent.replica_files import ReplicaFolder
@@ -80,11 +80,13 @@ class WrittenData:
         """
         request, result = KeepFiles(replica.replica_id, may_keep, tuple(wanted)), KeptFiles()
         with trio.move_on_after(ANSWER_S) as silence:
-            async with self._core.peers.stream(
-                replica.node, KEEP_FILES, request, deadline=deadline_in(KEEP_S)
-            ) as lines:
-                async for result in lines:  # noqa: B007 - the last one counts
-                    silence.deadline = deadline_in(KEEP_S)
+            call = self._core.peers.stream(replica.node, KEEP_FILES, request, deadline=deadline_in(KEEP_S))
+            try:
+                async with call as lines:
+                    async for result in lines:  # noqa: B007 - the last one counts
+                        silence.deadline = deadline_in(KEEP_S)
+            except OutcomeUnknown as error:  # the request can safely be repeated, so its outcome does not matter
+                raise UnavailableError(f"the node of replica {replica.replica_id} stopped answering") from error
         if silence.cancelled_caught:
             raise UnavailableError(f"the node of replica {replica.replica_id} does not answer")
         if result.added:

@@ -14,7 +14,7 @@ from daemon.apps.images.building_syntax import INVALID
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import predecessor_of
 from daemon.deploys.steps.secrets import app_secrets_of
-from mesh.errors import UsageError
+from mesh.errors import ExhaustedError, UsageError
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.found_volumes import inherit_volumes
 from scheduler.manifest.manifest import decode_manifest
@@ -35,7 +35,10 @@ async def with_volumes_of_bundle(services: AppComponents, draft: Draft, bundle: 
     texts: dict[str, str] = {}
     needed: list[str] = []
     while True:  # each round reads at least one more file, and the search asks for a bounded number
-        paths, contents = await services.bundles.skim(bundle, _Choice(texts, needed).bytes_of)
+        try:
+            paths, contents = await services.bundles.skim(bundle, _Choice(texts, needed).bytes_of)
+        except (ExhaustedError, UsageError):
+            return draft  # `Scheduler.deploy` reads the archive again, and refuses it for the same reason
         texts |= {path: content.decode(errors="replace") for path, content in contents.items()}
         try:
             found = await volumes_of_source(services, draft, Project(paths, texts), {})

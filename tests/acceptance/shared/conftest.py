@@ -9,6 +9,7 @@ import pytest
 
 from bench.meshes import scratch
 from tests.e2e.cluster import cluster
+from tests.e2e.removed_apps import purge_removed
 from tests.e2e.sql import clear_databases
 
 
@@ -27,6 +28,7 @@ def mesh(shared_mesh):
     for route, key in (("apps", "name"), ("secrets", "name"), ("tokens", "id"), ("s3/keys", "access_key_id")):
         for each in client.get(f"/v1/{route}")[route.rpartition("/")[2]]:
             client.delete(f"/v1/{route}/{each[key]}")
+    purge_removed(shared_mesh.nodes[0])
     for bucket in client.get("/v1/buckets")["buckets"]:
         _remove_bucket(client, bucket["name"])
     for each in shared_mesh.nodes:

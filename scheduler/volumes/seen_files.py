@@ -19,7 +19,7 @@ LINKS_MAX = 40
 
 
 class Written(Enum):
-    """What a container has written in a folder."""
+    """The changes that a container has made in a folder."""
 
     NOTHING = "nothing"
     CHANGES = "changes"  # only caches, logs, temporary files, links and deletions

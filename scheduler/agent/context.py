@@ -160,6 +160,7 @@ async def prepare(
     folder: ReplicaFolder,
     *,
     on_stage: Callable[[str], None] = lambda stage: None,
+    before_copy: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
 ) -> Prepared | PreparedContainer:
     """Make a folder ready to launch: fetch the source, install and build as far as that is not done yet.
 
@@ -167,6 +168,7 @@ async def prepare(
 
     Args:
         on_stage: Called with FETCHING, FETCHING_IMAGE or INSTALLING before a step that takes time.
+        before_copy: Called before a process's folder gets its copy of the release, and may give it another source.
 
     Raises:
         FailedError: With the code BUILD_FAILED if the release is at fault.
@@ -179,11 +181,13 @@ async def prepare(
     await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, replica_files.user_of(plan))
     built = Built(plan.app, key="")
     if plan.has_build:
-        built = await around.builder.provide(plan, folder, fetch, on_stage)
-    elif await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
-        on_stage(FETCHING)
-        await fetch(folder.unpacking)
-        await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
+        built = await around.builder.provide(plan, folder, fetch, on_stage, before_copy)
+    else:
+        await before_copy()
+        if await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
+            on_stage(FETCHING)
+            await fetch(folder.unpacking)
+            await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
     if plan.volumes:
         from scheduler.agent.written_files import ensure_inventory
 

@@ -24,7 +24,7 @@ from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaReport, ReplicaSt
 from mesh.errors import FailedError, FreecloudError, UnavailableError
 from mesh.faults import Isolation
 from scheduler import ports
-from scheduler.agent import evidence, host_changes, replica_files
+from scheduler.agent import evidence, exits, host_changes, replica_files
 from scheduler.agent.backoff import Backoff
 from scheduler.agent.context import (
     Prepared,
@@ -49,8 +49,7 @@ from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S
 from scheduler.planning.model import WAITING_FOR_ROOM, WAITING_FOR_VOLUMES
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
-from scheduler.runtimes.process import read_record
-from scheduler.runtimes.procfs import boot_id, boottime
+from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S, Launch, Run, RunExit, RunFacts
 
 if TYPE_CHECKING:
@@ -284,7 +283,7 @@ class Replica:
         if self._record is None:
             await self._note(first_note(self.plan.release, self.plan.assignment_index))
         run = await self._adopt()
-        if run is None and await self._has_completed_earlier():
+        if run is None and await exits.has_completed_earlier(self._record, self._folder):
             await self._stay_complete()
         if run is None:
             await self._insist(self._create_record)
@@ -296,7 +295,8 @@ class Replica:
                     await self._insist(self._start)
                 run = self._run
             cause, healthy_s = await self._attend(run)
-            is_complete = not self._is_yielding and self._completes(run.facts.exit, was_healthy=healthy_s is not None)
+            completes = exits.completes(self.plan, run.facts.exit, was_healthy=healthy_s is not None)
+            is_complete = completes and not self._is_yielding
             run = None
             self._run, self._port, self._remark = None, 0, ReplicaRemark.NONE
             await self._front_end.stop()
@@ -327,13 +327,6 @@ class Replica:
         if not self._folder.work.exists() or not self._folder.tmp.exists() or await self._limits.disk_excess():
             await shed(self.plan, self._around, self._folder)
 
-    def _completes(self, ended: RunExit | None, *, was_healthy: bool) -> bool:
-        """Return whether an exit completes the replica. A server that exits before it ever served has failed."""
-        container = self.plan.container
-        if container is None or not container.may_complete or ended is None:
-            return False
-        return (ended.reason, ended.code) == ("exited", 0) and (was_healthy or not self.plan.must_listen)
-
     def _completion(self) -> Completion | None:
         """Return the means to remember a completion beyond this replica, if it is a compose service that may end."""
         container, ledger = self.plan.container, self._around.ledger
@@ -342,17 +335,6 @@ class Replica:
         from scheduler.agent.completion import Completion
 
         return Completion(self.plan, self._folder, ledger)
-
-    async def _has_completed_earlier(self) -> bool:
-        """Return whether the replica completed under an earlier daemon, or while none was running."""
-        if self._record is None or self.plan.container is None:
-            return False
-        facts = await trio.to_thread.run_sync(read_record, self._folder.run)
-        ended = facts.exit if facts is not None and facts.run_id == self._record.run_id else None
-        # A shutdown of the machine can signal the app before its shim, so an exit that no daemon saw is not trusted
-        # across a reboot.
-        is_same_boot = facts is not None and facts.boot_id == boot_id()
-        return self._record.is_complete or (is_same_boot and self._completes(ended, was_healthy=False))
 
     async def _stay_complete(self) -> None:
         """Record the completion, and wait to be retired. The replica counts as healthy, and has no port."""
@@ -426,18 +408,27 @@ class Replica:
         """One run: source and build if they are missing, a port, a record on disk, and then the process."""
         self._take_new_volumes()
         plan, around, folder = self.plan, self._around, self._folder
-        prepared = await prepare(plan, around, folder, on_stage=lambda stage: self._tell(ReplicaHealth.STARTING, stage))
+        run_id, on_stage = secrets.token_hex(8), partial(self._tell, ReplicaHealth.STARTING)
+        inherit = partial(self._inherit_at_once, run_id)
+        prepared = await prepare(plan, around, folder, on_stage=on_stage, before_copy=inherit)
         if plan.has_build and not self._is_built:
             self._is_built = True
             await self._note(BUILD_DONE)
-        await host_changes.wait_for_folders(plan, around, partial(self._tell, ReplicaHealth.STARTING))
+        await host_changes.wait_for_folders(plan, around, on_stage)
         await self._wait_for_room()
-        run_id = secrets.token_hex(8)
         if not self.has_files:
             await self._inherit_files(run_id)
         await self._restore_changes()
         async with attach_volumes(plan, around, "replica", folder.work, folder.run, run_id, self._wait) as with_volumes:
             return await self._launch(run_id, prepared, with_volumes)
+
+    async def _inherit_at_once(self, run_id: str) -> None:
+        """Take a kept folder instead of a copy of the release. While an earlier replica runs, the copy is no delay."""
+        plan, around = self.plan, self._around
+        if self.has_files or around.kept().find(plan) is None or around.predecessor_end(plan) is not None:
+            return
+        if await around.donor_end(plan) is None:
+            await self._inherit_files(run_id)
 
     async def _inherit_files(self, run_id: str) -> None:
         """Take over the files of an ended replica of the same release, after waiting for one that is about to end."""
@@ -563,7 +554,7 @@ class Replica:
                 await run.stop(self.plan.stop.grace_s)
         self._limits.count_reached(run)
         healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
-        is_complete = self._completes(run.facts.exit, was_healthy=healthy_s is not None)
+        is_complete = exits.completes(self.plan, run.facts.exit, was_healthy=healthy_s is not None)
         if isinstance(why[0], str) or self._is_yielding or is_complete:
             return Cause(str(why[0])), healthy_s
         return await self._diagnose(why[0], was_healthy=healthy_s is not None, could_follow=could_follow), healthy_s

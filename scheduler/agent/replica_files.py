@@ -404,5 +404,5 @@ def give_tree(folder: Path, owner: int) -> None:
     """Make a tree that no process is writing to another user's; links are given, never followed."""
     for place, folders, files in os.walk(folder):
         for name in (*folders, *files):
-            os.chown(Path(place) / name, owner, owner, follow_symlinks=False)
+            os.chown(f"{place}/{name}", owner, owner, follow_symlinks=False)
     os.chown(folder, owner, owner, follow_symlinks=False)  # last, so that `make_folder` completes an interrupted call

@@ -119,12 +119,18 @@ class Builder:
         self._prune_wanted = trio.Event()
 
     async def provide(
-        self, plan: ReplicaPlan, folder: ReplicaFolder, fetch: Fetch, on_stage: Callable[[str], None]
+        self,
+        plan: ReplicaPlan,
+        folder: ReplicaFolder,
+        fetch: Fetch,
+        on_stage: Callable[[str], None],
+        before_copy: Callable[[], Awaitable[None]],
     ) -> Built:
         """Give a replica's folder its copy of the built source, building that first if necessary.
 
         Args:
             fetch: Unpacks the release's source into a new directory.
+            before_copy: Called when the folder records its build. If the folder then has a source, none is copied.
 
         Raises:
             FailedError: With the code BUILD_FAILED if the release is at fault.
@@ -140,6 +146,8 @@ class Builder:
             else:
                 built = await self._restore_or_build(portable, plan, log, fetch, on_stage)
                 await portable.add_replica(plan.replica_id, built)
+            await trio.to_thread.run_sync(write_built, folder.path, built)
+            await before_copy()
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             self.recorder.record_soon(plan, fetch)
             return built
@@ -452,10 +460,9 @@ class Builder:
                 raise
 
     def _copy(self, plan: ReplicaPlan, built: Built, folder: ReplicaFolder) -> None:
-        """Record the build in the folder, and copy the source unless the replica has its own already."""
+        """Copy the source, unless the replica has its own already."""
         from scheduler.builds.trees import copy_tree
 
-        write_built(folder.path, built)
         if folder.work.exists():
             return
         source = AppBuilds(self._folders, built.app).source(built.key)

@@ -79,6 +79,31 @@ def test_a_snapshot_has_the_files_that_the_running_app_has_replaced(node: Daemon
     assert (exported(app, "state"), exported(app, "pages")) == ({"state.json": b"second"}, {"second.md": b"second"})
 
 
+def test_a_stopped_app_starts_in_its_folder_unless_a_volume_was_replaced(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "napper")
+    volumes = "volumes: {own: {writes: .}, data: data, state: {file: state.json}}"
+    app.deploy(volumes, {"state.json": "shipped", "db.json": "shipped"})
+    paths = ("note.txt", "data/cat.png", "state.json", "db.json", ".cache/page")
+    for path in paths:
+        app.ask("put", path, "written")
+    app.ask("insert", "app.db", "row")
+
+    def stop() -> None:
+        app.must("apps", "stop", "napper")
+        wait_until("its folder is kept", lambda: list(node.home.glob("apps/.kept.napper-*")))
+
+    stop()
+    app.must("apps", "start", "napper")
+    assert ([app.ask("get", path) for path in paths], app.ask("rows", "app.db")) == (["written"] * 5, ["row"])
+    app.ask("delete", "note.txt")
+    assert "note.txt" not in exported(app, "own")
+
+    stop()
+    app.must("volumes", "rm", "napper/state", "--yes")
+    app.must("apps", "start", "napper")
+    assert [app.ask("get", path) for path in paths[:4]] == [None, "written", "shipped", "written"]
+
+
 def test_several_replicas_with_data_stop_a_deploy_and_caches_do_not(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "pair")
     app.deploy("replicas: 2")

@@ -45,19 +45,19 @@ async def extract(plan: ReplicaPlan | None, around: ReplicaContext, folder: Repl
     if folder.holds_container:
         await _in_layer("extract", plan, around, folder)
         return
-    _, worth_keeping = await _written(plan, around, folder)
-    await trio.to_thread.run_sync(_move_out, folder, worth_keeping)
+    _, worth_keeping = await list_written(plan, around, folder)
+    await trio.to_thread.run_sync(move_out, folder, worth_keeping)
 
 
 async def size_of(plan: ReplicaPlan | None, around: ReplicaContext, folder: ReplicaFolder) -> int | None:
     """Return the size of a stopped process's folder, or None if nothing in it is worth keeping."""
-    _, worth_keeping = await _written(plan, around, folder)
+    _, worth_keeping = await list_written(plan, around, folder)
     if not worth_keeping and not folder.changes.exists():
         return None
     return (await trio.to_thread.run_sync(measure, (folder.work, folder.changes)))[0]
 
 
-async def _written(
+async def list_written(
     plan: ReplicaPlan | None, around: ReplicaContext, folder: ReplicaFolder
 ) -> tuple[Collection[str], Collection[str]]:
     """Return the files that a process has written outside its volumes and caches, and those that are worth keeping."""
@@ -89,7 +89,8 @@ async def _inventory(
         return {}
 
 
-def _move_out(folder: ReplicaFolder, paths: Collection[str]) -> None:
+def move_out(folder: ReplicaFolder, paths: Collection[str]) -> None:
+    """Move these files from work/ to changes/."""
     if not paths:
         return
     folder.changes.mkdir(mode=0o700, exist_ok=True)
@@ -137,39 +138,6 @@ async def shed(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder)
         await (await _host(around)).remove_tree(folder.work)
     else:
         await _in_layer("clean", plan, around, folder)
-
-
-async def take_over(
-    old: ReplicaFolder, old_plan: ReplicaPlan, around: ReplicaContext, new: ReplicaFolder, plan: ReplicaPlan
-) -> None:
-    """Give a prepared replica that has never run the files of an ended one.
-
-    A process gets the whole of work/ only if it has the same build, which a changed secret prevents, and no volume,
-    whose content may have been replaced meanwhile. Otherwise the written files are moved one by one.
-    """
-    old_build = await trio.to_thread.run_sync(replica_files.read_built, old.path)
-    new_build = await trio.to_thread.run_sync(replica_files.read_built, new.path)
-    is_same_build = (old_build and old_build.key) == (new_build and new_build.key)
-    if plan.container is not None or (is_same_build and not old_plan.volumes and not plan.volumes):
-        await trio.to_thread.run_sync(_replace_work, old, new)
-    else:
-        written, worth_keeping = await _written(old_plan, around, old)
-        await trio.to_thread.run_sync(_move_out, old, written if is_same_build else worth_keeping)
-    if old.changes.exists() and not new.changes.exists():
-        await trio.to_thread.run_sync(old.changes.rename, new.changes)
-    if plan.container is None:
-        await trio.to_thread.run_sync(replica_files.make_folder, new, around.sandbox, replica_files.user_of(plan))
-
-
-def _replace_work(old: ReplicaFolder, new: ReplicaFolder) -> None:
-    if not old.work.exists():
-        return
-    replica_files.remove_work(new)
-    inventory = written_files.INVENTORY
-    (new.path / inventory).unlink(missing_ok=True)
-    old.work.rename(new.work)
-    if (old.path / inventory).exists():
-        (old.path / inventory).rename(new.path / inventory)
 
 
 async def _in_layer(task: str, plan: ReplicaPlan | None, around: ReplicaContext, folder: ReplicaFolder) -> bytes:

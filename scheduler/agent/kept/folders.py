@@ -68,7 +68,7 @@ class KeptFolders:
         for path in self._around.folders.apps.glob(".*"):
             if (kept := model.parse_name(path)) is not None:
                 record = replica_files.read_record(ReplicaFolder(path), kept.replica_id)
-                self._folders[kept.id] = replace(kept, plan=None if record is None else record.plan)
+                self._folders[kept.id] = _settled(replace(kept, plan=None if record is None else record.plan))
 
     def reports(self) -> tuple[KeptFolderReport, ...]:
         reports = [
@@ -87,9 +87,19 @@ class KeptFolders:
             folder.path.parent, folder.path.name, secrets.token_hex(8), int(time.time()), not has_run, plan
         )
         with trio.CancelScope(shield=True):
+            await self._note_volumes(folder, plan)
             await trio.to_thread.run_sync(folder.path.rename, kept.folder.path)
             self._folders[kept.id] = kept
         self.look_again()
+
+    async def _note_volumes(self, folder: ReplicaFolder, plan: ReplicaPlan | None) -> None:
+        if plan is None or plan.container is not None or self._ledger is None:
+            return
+        if folders := model.volume_folders(self._ledger.state, plan):
+            try:
+                await trio.Path(folder.path / model.VOLUMES_NOTE).write_bytes(folders)
+            except OSError as error:  # its successor then copies the release
+                logger.warning("cannot note the volumes of %s: %s", plan.replica_id, error)
 
     def find(self, plan: ReplicaPlan) -> KeptFolder | None:
         """Return the folder that a replica would take over now."""
@@ -107,23 +117,31 @@ class KeptFolders:
     async def hand_over(
         self, plan: ReplicaPlan, folder: ReplicaFolder, commit: Callable[[str], Awaitable[None]]
     ) -> None:
-        """Give a prepared replica that has never run the files of an ended one, if one suits it.
+        """Give a replica that has never run the files of an ended one, if one suits it.
+
+        A process that has its build, but no copy of it yet, gets them only if it then needs no copy.
 
         Args:
             commit: Records that the replica has its files, given the id of the ended one. Until then, this repeats.
         """
         if self.find(plan) is None:
             return
-        from scheduler.agent.kept import changes
+        from scheduler.agent.kept import takeover
 
         async with self._lock:
             if (kept := self.find(plan)) is None:
                 return
+            sides = kept.folder, kept.plan or plan, self._around, folder, plan
+            if plan.container is None and not folder.work.exists() and not await takeover.spares_copy(*sides):
+                return
             with trio.CancelScope(shield=True):
-                await changes.take_over(kept.folder, kept.plan or plan, self._around, folder, plan)
+                await takeover.take_over(*sides)
                 await commit(kept.replica_id)
                 await self._spend(kept)
         self.look_again()
+        if plan.container is None:
+            user = replica_files.user_of(plan)
+            await trio.to_thread.run_sync(replica_files.make_folder, folder, self._around.sandbox, user)
 
     def look_again(self) -> None:
         """Have the folders judged again, because the assignments or the replicas have changed."""
@@ -239,3 +257,19 @@ class KeptFolders:
         del self._folders[kept.id]
         self._sizes.pop(kept.id, None)
         self._on_change()
+
+
+def _settled(kept: KeptFolder) -> KeptFolder:
+    """Complete or undo a takeover that a crash has interrupted. Blocks."""
+    if kept.is_spent or not any(kept.folder.path.glob(f"*{model.TAKEN}")):
+        return kept
+    from scheduler.agent.kept import takeover
+
+    try:
+        if takeover.settle(kept.folder):
+            spent = replace(kept, is_spent=True, since_s=int(time.time()))
+            kept.folder.path.rename(spent.folder.path)
+            return spent
+    except OSError as error:  # the node must start even if its disk is full
+        logger.warning("cannot undo the takeover of %s: %s", kept.folder.path, error)
+    return kept

@@ -28,6 +28,12 @@ PER_APP_MAX, PER_NODE_MAX = 20, 200
 LARGE_BYTES = 1024 * 1024
 """Smaller sets of files stay on a disk that is nearly full, because deleting them would not help."""
 
+TAKEN = ".taken"
+"""The suffix of the links that `scheduler.agent.kept.takeover` leaves in a kept folder."""
+
+VOLUMES_NOTE = "volume-folders"
+"""The file in a kept folder that has the `volume_folders` of its replica's end."""
+
 _NAME = re.compile(r"\.(kept|spent)\.([a-z0-9-]+-\d+)\.([0-9a-f]{16})\.(\d+)")
 
 
@@ -121,6 +127,16 @@ def expects_successor(state: LedgerState, me: NodeId, plan: ReplicaPlan) -> bool
     own = [each for each in state.assignments.values() if (each.app, each.release) == (plan.app, plan.release)]
     placed = sum(each.index >= since for each in own)
     return state.runs.is_stopped(plan.app) or placed < max(wanted(app, manifest), 1)
+
+
+def volume_folders(state: LedgerState, plan: ReplicaPlan) -> bytes | None:
+    """Identify a replica's volumes and their folders, or return None if one has none. New content gets a new folder."""
+    record, lines = state.volumes.apps.get(plan.app), []
+    for spec in plan.volumes:
+        if record is None or (volume := record.volume(spec.name)) is None:
+            return None
+        lines.append(f"{spec.name}.{volume.folder} {spec.kind} {spec.path}")
+    return "\n".join(sorted(lines)).encode()
 
 
 def current_manifest(state: LedgerState, app: str) -> Manifest | None:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+from dataclasses import replace
 
 import pytest
 
 from consensus.ledger.features.runs import RestartApp, SwitchApp, for_runs
+from scheduler.agent.kept import takeover
 from scheduler.agent.kept.model import KEEP_S
+from scheduler.agent.replica_files import ReplicaFolder, read_record, write_record
+from scheduler.runtimes.messages import ReplicaRecord
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources
 from tests.unit.scheduler_runtime.test_one_off import until
 from tests.unit.scheduler_runtime.test_runner import end
@@ -79,6 +83,47 @@ async def test_a_stopped_app_starts_on_its_files_even_before_its_replica_has_end
         setting.ledger.say(for_runs(SwitchApp("web", stop=False)))
         await node.until_healthy(setting.ledger.assign("web", 1))
         assert setting.file("web-2").read_text() == "of web-1"
+        await end(node)
+
+
+@pytest.mark.parametrize("lines", ["", "build: echo built > built.txt"])
+async def test_a_successor_with_the_same_build_makes_no_copy_of_the_release(tmp_path, monkeypatch, lines):
+    setting, copies = Setting(tmp_path, lines), []
+    async with setting.running() as node:
+        await setting.write(node)
+        await end(node)
+    publish = ReplicaFolder.publish_source
+    monkeypatch.setattr(ReplicaFolder, "publish_source", lambda folder: (copies.append(folder), publish(folder)))
+    async with setting.running() as node:
+        await node.until_healthy("web-1")
+        assert (setting.file("web-1").read_text(), copies) == ("of web-1", [])
+        await end(node)
+
+
+@pytest.mark.parametrize("reached", ["the records", "the rename", "the commit"])
+async def test_a_crash_during_a_takeover_loses_no_replicas_files(tmp_path, reached):
+    setting = Setting(tmp_path, "replicas: 2")
+    setting.ledger.assign("web", 1)
+    async with setting.running() as node:
+        await setting.write(node, "web-1")
+        await setting.write(node, "web-2")
+        await end(node)
+    setting.ledger.unassign("web-1")
+    setting.ledger.unassign("web-2")
+    names = [setting.ledger.assign("web", 1) for _ in range(2)]
+    [old] = [ReplicaFolder(path) for path in setting.kept() if ".web-1." in path.name]
+    new, old_plan = ReplicaFolder(tmp_path / "apps/web-3"), read_record(old, "web-1").plan
+    plan = replace(old_plan, replica_id="web-3", assignment_index=setting.ledger.state.assignments["web-3"].index)
+    new.path.mkdir()
+    write_record(new, ReplicaRecord(plan, run_id="ab" if reached == "the commit" else "", port=0, restarts=0))
+    await takeover.take_over(old, old_plan, node.runner.context, new, plan)
+    if reached == "the records":
+        new.work.rename(old.work)
+    async with setting.running() as node:
+        for name in names:
+            await node.until_healthy(name)
+        assert sorted(setting.file(name).read_text() for name in names) == ["of web-1", "of web-2"]
+        await until(lambda: not setting.kept())
         await end(node)
 
 

@@ -267,6 +267,22 @@ def test_a_failed_deploy_shows_the_reason_and_can_be_fixed(wizard, mesh, tmp_pat
     assert "server.py" in answer_of(mesh.nodes[0], "wizard-broken")["files"]
 
 
+def test_a_folder_without_git_is_recognized_at_its_second_deploy(wizard, mesh, tmp_path):
+    page, folder = wizard, write(tmp_path / "wizard-again", START)
+    choose(page, folder)
+    review(page)
+    click(page, "Deploy wizard-again")
+    expect(page.get_by_text("Release 1 is running")).to_be_visible()
+
+    page.reload()
+    choose(page, write(folder, {"second": ""}))
+    review(page)
+    expect(page.get_by_label("Replace wizard-again with this project")).to_have_count(0)
+    click(page, "Replace wizard-again")
+    expect(page.get_by_text("Release 2 is running")).to_be_visible()
+    assert "second" in answer_of(mesh.nodes[0], "wizard-again")["files"]
+
+
 @pytest.mark.nightly
 def test_another_project_replaces_an_app_only_when_asked_and_keeps_its_scale(wizard, mesh, tmp_path):
     page, node = wizard, mesh.nodes[0]

@@ -2,7 +2,7 @@
 
 import { ApiError } from "@/api/errors";
 import { hashOf, placeOf, projectIdOf, repositoryAt } from "@sdk/source/git";
-import { claimOf, fingerprintsOf, type Identity, OTHER_PROJECT } from "@sdk/source/identity";
+import { claimOf, fingerprintsOf, type Identity, OTHER_PROJECT, stampsOf } from "@sdk/source/identity";
 import { readManifest } from "@sdk/source/manifest";
 import { type Folder, resolve } from "@sdk/source/tree";
 
@@ -39,6 +39,7 @@ export async function identityOf(
   return {
     repository: origin ? await hashOf(placeOf(origin)) : "",
     ids: id ? [id] : [],
+    stamps: await stampsOf(folder),
     files: await fingerprintsOf(folder, await folderAt(root, path, source)),
   };
 }

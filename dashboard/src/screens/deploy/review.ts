@@ -155,10 +155,11 @@ export function risksOf(inputs: Inputs, name: string, existing: App | undefined,
   const { project, draft, target } = inputs;
   const risks: Review["risks"] = [];
   const writtenName = draft.path ? readManifest(draft.original)?.value("name") : undefined;
+  const isUnknown = !crypto.subtle && existing?.project !== project.id; // otherwise the node compares the identities
   if (existing && writtenName && writtenName !== name) {
     const reason = `${draft.path} describes the app ${writtenName}, so this may be another project.`;
     risks.push({ label: `Replace ${name} with this project`, reason });
-  } else if (existing && !writtenName && target !== name && existing.project !== project.id) {
+  } else if (existing && !writtenName && target !== name && isUnknown) {
     const reason =
       "It may be an unrelated project with the same name. To keep it, choose another name in the settings.";
     risks.push({ label: `Replace ${name} with this project`, reason });

@@ -21,6 +21,7 @@ export const OTHER_PROJECT = "app.other-project";
 
 const FOLDERS_SEARCHED_MAX = 64;
 const FILES_MAX = 24;
+const STAMPS_MAX = 3;
 const FILE_BYTES_MAX = 256 * 1024;
 const CODE_FILE = /\.(py|[cm]?[jt]sx?|go|rb|php|rs|java|sh|html|css|vue|svelte)$|^Dockerfile$/;
 const SETTINGS_FILE = /\.ya?ml$/;
@@ -35,6 +36,22 @@ export function claimOf(identity: Identity | undefined, replace: boolean): Claim
 export async function fingerprintsOf(folder: Folder, source = folder): Promise<string[]> {
   const code = await fingerprints(source, CODE_FILE);
   return code.length > 0 ? code : fingerprints(folder, SETTINGS_FILE);
+}
+
+/**
+ * Identify a folder in a browser by its name and the times of its oldest files.
+ *
+ * A time in whole seconds does not count, because every folder that is unpacked from one archive has it.
+ */
+export async function stampsOf(folder: Folder): Promise<string[]> {
+  const files: { name: string; time: number }[] = [];
+  for (const entry of (await unlessUnreadable(folder.list()))?.values() ?? []) {
+    if (entry.kind !== "file" || !entry.modified || entry.name.startsWith(".")) continue;
+    const time = await unlessUnreadable(entry.modified());
+    if (time && time % 1000 !== 0) files.push({ name: entry.name, time });
+  }
+  files.sort((a, b) => a.time - b.time || (a.name < b.name ? -1 : 1));
+  return Promise.all(files.slice(0, STAMPS_MAX).map(({ name, time }) => hashOf(`${folder.name}/${name} ${time}`)));
 }
 
 async function fingerprints(top: Folder, wanted: RegExp): Promise<string[]> {

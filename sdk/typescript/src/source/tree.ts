@@ -10,6 +10,8 @@ export interface FileEntry {
   /** Undefined if the source does not record permissions. */
   executable?: boolean;
   size: () => Promise<number>;
+  /** In a browser: when the file was last written, in milliseconds. */
+  modified?: () => Promise<number | undefined>;
   read: () => Promise<ReadableStream<Bytes>>;
 }
 
@@ -44,10 +46,15 @@ export function sourceError(title: string, more: { detail?: string; hint?: strin
   return localError("source", title, more);
 }
 
-export function fileOf(name: string, open: () => Promise<Blob>, executable?: boolean): FileEntry {
+export function fileOf(
+  name: string,
+  open: () => Promise<Blob & { lastModified?: number }>,
+  executable?: boolean,
+): FileEntry {
   const blob = once(open);
   const size = async () => (await blob()).size;
-  return { kind: "file", name, executable, size, read: async () => streamOfBlob(await blob()) };
+  const modified = async () => (await blob()).lastModified;
+  return { kind: "file", name, executable, size, modified, read: async () => streamOfBlob(await blob()) };
 }
 
 async function streamOfBlob(blob: Blob): Promise<ReadableStream<Bytes>> {

@@ -10,7 +10,8 @@ JOURNALS = ("-journal", "-wal", "-shm")
 
 _CACHE_FOLDER = re.compile(
     r"""
-    (.*[._-])?caches?(__|[._-].*)? | __pycache__ | .*\.(egg|dist)-info | node_modules | \.?venv | staticfiles
+    (.*[._-])?caches?(__|[._-].*)? | __pycache__ | .*\.(egg|dist)-info | node_modules | \.?venv
+    | (?-i:staticfiles)  # Django's; Flask apps save uploads in `staticFiles`
     | \.(next|nuxt|output|svelte-kit|astro|turbo|vite|angular|swc|vinxi|nitro|wrangler|tsbuildinfo)
     | \.(npm|yarn|pnpm-store|bun|deno|node-gyp|cargo|rustup|gem|bundle|m2|gradle|conda|mamba|pki|nv)
     | \.(gunicorn|pm2|ipython|matplotlib|fontconfig|keras) | flask_sessions? | nltk_data
@@ -34,6 +35,8 @@ _SCRATCH_FILE = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+_DOCUMENT = re.compile(r"(.*/)?(logs?|sessions)/.+\.(jsonl?|[ct]sv|md|ya?ml|xlsx|png|jpe?g|pdf)", re.IGNORECASE)
+_USERS_FILE = re.compile(r"(.*[/_-])?(upload(s|ed)?|attachments)([_-]\w+)?/.+", re.IGNORECASE)
 _DATABASE = re.compile(r".*\.(db3?|s3db|sqlite3?|duckdb|mdb|rdb|aof|nedb)", re.IGNORECASE)
 _RECORDS = re.compile(
     r".*\.(jsonl?|ndjson|[ct]sv|txt|md|ya?ml|xml|xlsx|pkl|pickle|dat|png|jpe?g|gif|webp|pdf)|[^.]+", re.IGNORECASE
@@ -58,15 +61,22 @@ def is_cache_folder(path: str) -> bool:
 def is_disposable(path: str) -> bool:
     """Return whether a file is a cache, a log or a temporary file."""
     *folders, name = path.split("/")
-    if _SCRATCH_FILE.fullmatch(name) or any(map(_CACHE_FOLDER.fullmatch, folders)):
+    if any(map(_CACHE_FOLDER.fullmatch, folders)):
+        return True
+    if _SCRATCH_FILE.fullmatch(name) and not _USERS_FILE.fullmatch(path):  # a user may upload a log
         return True
     return any(map(_SCRATCH_FOLDER.fullmatch, folders)) and not is_database(database_of(name))
+
+
+def is_worth_keeping(path: str) -> bool:
+    """Return whether a file may be data. A document in `logs/` or `sessions/` may be a diary's or a chat's."""
+    return not is_disposable(path) or bool(_DOCUMENT.fullmatch(path))
 
 
 def is_scratch_at_top(path: str) -> bool:
     """Return whether a file is a log or a temporary file in the app's folder itself, or in a folder for those."""
     top, _, below = path.partition("/")
-    return is_disposable(path) and (not below or bool(_SCRATCH_FOLDER.fullmatch(top)))
+    return not is_worth_keeping(path) and (not below or bool(_SCRATCH_FOLDER.fullmatch(top)))
 
 
 def is_database(path: str) -> bool:

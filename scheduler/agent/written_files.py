@@ -141,7 +141,7 @@ def find_written(work: Path, inventory: Inventory, excluded: Collection[str]) ->
 
 def classify(work: Path, inventory: Inventory, written: Files) -> WrittenFiles:
     """Tell the data among written files. Only those that the release ships too are read in `work`."""
-    changes = {path: status for path, status in written.items() if not file_kinds.is_disposable(path)}
+    changes = {path: status for path, status in written.items() if file_kinds.is_worth_keeping(path)}
     own = changes.keys() - generated_assets(changes, inventory)  # that is a guess, so those are still changes
     data = [path for path in own if _is_data(work, inventory, path, changes[path])]
     return WrittenFiles(tuple(sorted(changes)), tuple(sorted(data)))
@@ -157,7 +157,7 @@ def is_sqlite(root: Path, path: str, status: os.stat_result) -> bool:
 
 
 def _is_data(work: Path, inventory: Inventory, path: str, status: os.stat_result) -> bool:
-    if not stat.S_ISREG(status.st_mode) or file_kinds.is_placeholder(path):
+    if not stat.S_ISREG(status.st_mode) or file_kinds.is_placeholder(path) or file_kinds.is_disposable(path):
         return False
     if file_kinds.is_compiled(path) and not file_kinds.is_among_uploads(path):
         return False

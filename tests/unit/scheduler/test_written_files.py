@@ -68,11 +68,19 @@ def test_assets_that_appear_later_are_no_data_but_are_set_aside(work):
 
 @pytest.mark.parametrize(
     "path",
-    ["uploads/a.png", "uploads/a.js", "static/img/cat.png", "notes.txt", "db.json", "tmp/app.db", ".local/share/a/b"],
+    [
+        *("uploads/a.png", "uploads/a.js", "static/img/cat.png", "notes.txt", "db.json", "tmp/app.db"),
+        *(".local/share/a/b", "uploads/crash.log", "user_uploads/7/package.json", "staticFiles/photos/a.png"),
+    ],
 )
 def test_uploads_and_records_are_data(work, path):
     write(work, path)
     assert look(work).data == (path,)
+
+
+def test_documents_in_a_folder_for_logs_or_sessions_are_set_aside_and_cost_no_rolling_update(work):
+    write(work, "logs/2027-01-05.md", "logs/app.log", "sessions/chat.json", "tmp/page.pdf", "tmp/uploads/a.png")
+    assert (look(work).changes, look(work).data) == (("logs/2027-01-05.md", "sessions/chat.json"), ())
 
 
 def test_rewritten_code_is_a_change_but_no_data(work):

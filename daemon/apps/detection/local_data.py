@@ -88,7 +88,8 @@ _PATH_FOLLOWS = _STORES | {
     "LokiJS": re.compile(r"\bnew [Ll]oki\("),
     UPLOADS: re.compile(
         rf"""{_UPLOAD_SETTING}(?:["']\])?(?:: *\w+(?= *=))? *[:=](?!=)|\bmulter\(\s*+\{{\s*+dest:|"""
-        r"\bdestination\b[^;]{0,200}?\b(?:cb|callback|done)\(null,|\bdestination:(?! *(?:\(|function|async))",
+        r"\bdestination\b(?:(?!\bfilename *[:(])[^;]){0,200}?\b(?:cb|callback|done)\(null,|"
+        r"\bdestination:(?! *(?:\(|function|async))",
         re.MULTILINE,
     ),
 }

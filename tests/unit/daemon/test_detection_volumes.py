@@ -147,6 +147,10 @@ def django(settings):
             ["public/up/"],
         ),
         (
+            node("multer", "diskStorage({destination: './pics/',\n filename: (req, file, cb) => cb(null, 'a.png')})"),
+            ["pics/"],
+        ),
+        (
             {
                 "go.mod": "module a\nrequire modernc.org/sqlite v1.34.0",
                 "main.go": 'package main\nfunc main() { sql.Open("sqlite", "a.db") }',

@@ -251,6 +251,8 @@ def _missing_module(plan: ReplicaPlan, lines: Sequence[str], files: Collection[s
     for pattern, order in ((_NO_PYTHON_MODULE, PYTHON_FILES), (_NO_NODE_MODULE, NODE_FILES)):
         if name := _find(pattern, lines):
             cure = _install_cure(plan, order, files)
+            if name == "pkg_resources" and plan.install:  # no package has that name
+                cure = f"add `setuptools<82` to {_short(plan.install)}"
             certain = bool(cure) and not plan.install
             cure = cure or f"list it in {order[0]} and set `install` in app.yaml"
             return Cause(f"module not found: {_short(name)}; {cure}", certain, crash=True, explained=True)

@@ -38,6 +38,8 @@ _REQUIRED_KEY = re.compile(
     r"""^SECRET_KEY *= *[\w.]++[(\[]["'](\w+)["'](?:, *["']{2})?[)\]]""", re.MULTILINE | re.ASCII
 )
 _MODULE_PATH = re.compile(r"(?:[\w-]+/)*[\w-]+\.py", re.ASCII)
+_OLD_GUNICORN = re.compile(r"\s*+gunicorn(?:\[[^\]]*\])? *+(?:[=~<]=|[~^<])? *+(?:19|20)\b", re.IGNORECASE)
+"""Versions before 21 import pkg_resources, which setuptools has dropped in version 82."""
 
 GUNICORN = "gunicorn {} --bind 127.0.0.1:$PORT --workers 2 --threads 4"
 LISTEN = "--host 127.0.0.1 --port $PORT"
@@ -69,6 +71,8 @@ def detect_python(project: Project, draft: Draft) -> None:
             _find_command(project, draft, packages)
     if draft.given_command:
         _check_given_command(draft, packages)
+    if any(map(_OLD_GUNICORN.match, packages.lines)) and "setuptools" not in packages.names:
+        draft.setup.append(Choice("pip install 'setuptools<82'", "this version of gunicorn needs its pkg_resources"))
     if packages.file == "Pipfile":
         locked = "--ignore-pipfile" if "Pipfile.lock" in project.paths else "--skip-lock"
         draft.setup.append(

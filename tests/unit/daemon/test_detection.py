@@ -105,6 +105,20 @@ def test_a_server_that_is_not_listed_is_installed_by_the_build(files: dict[str, 
     assert found.command.startswith(server)
 
 
+@pytest.mark.parametrize(
+    ("requirements", "build"),
+    [
+        ("gunicorn==19.9.0", "pip install 'setuptools<82'"),
+        ("Gunicorn[gevent] ~= 20.1", "pip install 'setuptools<82'"),
+        ("gunicorn==20.1.0\nsetuptools==69.0.3", ""),
+        ("gunicorn>=20.1", ""),
+        ("gunicorn==21.2.0", ""),
+    ],
+)
+def test_an_old_gunicorn_gets_the_setuptools_that_it_imports(requirements: str, build: str) -> None:
+    assert manifest({"requirements.txt": requirements, "Procfile": "web: gunicorn app:app"}).build == build
+
+
 def test_a_new_django_project_migrates_its_sqlite_file_at_start() -> None:
     files = {**DJANGO, "requirements.txt": "Django", "site_/settings.py": "ENGINE = 'django.db.backends.sqlite3'"}
     found = manifest(files)

@@ -86,6 +86,12 @@ def test_the_cure_depends_on_the_manifest_and_the_source() -> None:
     assert (cause.text, cause.certain) == ("module not found: x; check that requirements.txt lists it", False)
 
 
+def test_the_cure_for_pkg_resources_names_the_package_that_has_it() -> None:
+    line = "ModuleNotFoundError: No module named 'pkg_resources'"
+    cause = explained(1, line, plan=replace(PLAN, install="requirements.txt"))
+    assert cause.text == "module not found: pkg_resources; add `setuptools<82` to requirements.txt"
+
+
 def test_other_output_stays_out_of_the_report() -> None:
     assert explained(1, "OperationalError: postgres://app:hunter2@db refused") == CRASH
 

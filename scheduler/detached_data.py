@@ -31,6 +31,7 @@ def detached_data(state: LedgerState, draft: Draft) -> list[str]:
     if not _gives_up_volumes(draft, base):
         lost += _volumes(before, after, _existing_volumes(state, has_run=has_run))
     if has_run:
+        lost += _untrusted_files(state, before, after)
         lost += _databases(state, before, after)
         if before.bucket and before.bucket != after.bucket:
             lost.append(f"the bucket {before.bucket}")
@@ -118,6 +119,15 @@ def _is_only_read(manifest: Manifest, owner: str, name: str) -> bool:
     if owner == manifest.name or manifest.container is None:
         return False
     return all(each.read_only for each in manifest.container.mounts if (each.app, each.volume) == (owner, name))
+
+
+def _untrusted_files(state: LedgerState, before: Manifest, after: Manifest) -> list[str]:
+    """Describe the files on untrusted nodes, with which the app's new volumes cannot start."""
+    if not (before.untrusted or before.hosted) or before.discards_files or before.volumes or not after.volumes:
+        return []
+    nodes = {state.members[each.node] for each in state.assignments.values() if each.app == before.name}
+    names = sorted(each.name for each in nodes if not each.trusted)
+    return [f"the files that it has written on the untrusted node {name}" for name in names]
 
 
 def _databases(state: LedgerState, before: Manifest, after: Manifest) -> list[str]:

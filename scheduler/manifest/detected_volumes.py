@@ -30,9 +30,6 @@ def check_may_have_volumes(manifest: Manifest, replicas: int, paths: list[str]) 
     elif replicas > 1:
         why = f"a volume has one writer, and the app has {replicas} replicas"
         change = "set `replicas: 1`"
-    elif manifest.untrusted or manifest.hosted:
-        why = "volumes are only on trusted nodes, and the app sets `untrusted`"
-        change = "remove `untrusted`"
     else:
         return
     raise unkept_data(manifest.name, paths, why, f"{change}, or move it to a database or a bucket")

@@ -25,8 +25,6 @@ def volume_obstacle(manifest: Manifest, replicas: int) -> str:
     """Return why a process app with this many replicas cannot have a volume, or ""."""
     if max(replicas, manifest.autoscale.max if manifest.autoscale else 0) > 1:
         return "an app with volumes cannot have more than one replica"
-    if manifest.untrusted or manifest.hosted:
-        return "an app with volumes cannot run on untrusted nodes"
     if manifest.runtime == STATIC:
         return "a static site cannot have volumes"
     return ""

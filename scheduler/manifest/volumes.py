@@ -60,9 +60,6 @@ def with_volumes(top: Section, manifest: Manifest) -> Manifest:
 def _check_app(top: Section, manifest: Manifest) -> None:
     if manifest.runtime == STATIC:
         raise mistake(top.node_of("volumes"), "a static site cannot have volumes", hint="remove `volumes`")
-    if manifest.untrusted or manifest.hosted:
-        what = "an app with volumes cannot run on untrusted nodes"
-        raise mistake(top.node_of("untrusted"), what, hint="remove `untrusted` or `volumes`")
     why = "a volume has one writer"
     if manifest.replicas > 1:
         what = "an app with volumes cannot have more than one replica"

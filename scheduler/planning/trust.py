@@ -24,4 +24,6 @@ def distrust(manifest: Manifest, member: Member, is_hosted: bool) -> str | None:
         return "is untrusted, and the manifest does not set `untrusted: true`"
     if manifest.hosted and not is_hosted:
         return "is untrusted and not hosted, and the manifest sets `untrusted: hosted`"
+    if manifest.volume_app:
+        return "is untrusted, and volumes are only on trusted nodes"
     return "is untrusted, and an exclusive app runs only on trusted nodes" if manifest.exclusive else None

@@ -5,8 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesh.errors import MissingError, RefusedError
+from mesh.levels import GATE
 from scheduler.manifest.manifest import Manifest
+from scheduler.planning.filters import PlacementRequest, constraints, draining, empty_room, refusal, removed
 from scheduler.planning.model import ClusterView, serving_release
+
+UNTRUSTED_VOLUMES_LEVEL = 31
+"""A leader below this feature level would place an app with volumes and `untrusted` on an untrusted node."""
 
 Borrowers = Mapping[str, Mapping[str, frozenset[str]]]
 """For each app whose volumes others mount: those apps, each with the names of the volumes."""
@@ -66,6 +71,28 @@ def _obstacle(owner: Manifest, borrower: Manifest) -> str:
     if projects[0] != projects[1]:
         return f"{owner.name} belongs to {projects[0]}, and {borrower.name} to {projects[1]}"
     return ""
+
+
+def check_trusted_node(view: ClusterView, manifest: Manifest) -> None:
+    """Refuse the first volumes of an app with `untrusted`, unless a trusted node that is always on can run it."""
+    if not manifest.volumes or not (manifest.untrusted or manifest.hosted):
+        return
+    from scheduler.manifest.detected_volumes import unkept_data
+
+    paths, elsewhere = [each.path for each in manifest.volumes], "or move it to a database or a bucket"
+    if not GATE.allows(UNTRUSTED_VOLUMES_LEVEL):
+        why = "until every trusted node is upgraded, an app with volumes cannot set `untrusted`"
+        raise unkept_data(manifest.name, paths, why, f"finish the upgrade, remove `untrusted`, {elsewhere}")
+    if manifest.name in view.volumes:
+        return
+    wish = PlacementRequest(manifest.name, 0, "", manifest)
+    for member in view.members.values():
+        room = empty_room(view, member)
+        takes_apps = member.is_always_on and room.facts.record is not None and room.record.takes_apps
+        if takes_apps and refusal(room, wish, (removed, draining, constraints)) is None:
+            return
+    why = "volumes are only on trusted nodes, and none that is always on runs apps and meets its `constraints`"
+    raise unkept_data(manifest.name, paths, why, f"add such a node, remove `untrusted` and `constraints`, {elsewhere}")
 
 
 def missing_mounts(view: ClusterView, manifest: Manifest) -> list[str]:

@@ -35,6 +35,8 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
         raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
     if draft.manifest.container is not None or services.ledger.state.volumes.apps:
         check_sharing(current_view(services), draft.manifest)
+    if draft.manifest.volumes:
+        mounts.check_trusted_node(current_view(services), draft.manifest)
     if draft.manifest.is_direct:
         from daemon.sql.direct_access import check_deploy
 

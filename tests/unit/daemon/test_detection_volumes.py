@@ -234,13 +234,17 @@ def test_a_database_url_that_names_a_file_gets_a_volume():
 
 @pytest.mark.parametrize(
     ("lines", "replicas", "choice"),
-    [("", 3, "replicas: 1"), ("autoscale: {max: 2, cpu: 50%}", 1, "autoscale"), ("untrusted: true", 1, "untrusted")],
+    [("", 3, "replicas: 1"), ("autoscale: {max: 2, cpu: 50%}", 1, "autoscale")],
 )
 def test_an_app_that_cannot_have_a_volume_is_refused_with_its_choices(lines, replicas, choice):
     with pytest.raises(UsageError, match=r"the data of shop in a\.db, up/") as refusal:
         searched(python("sqlite3.connect('a.db')\nUPLOAD_DIR = 'up'"), RUN + lines, replicas=replicas)
     assert choice in refusal.value.hint and "`volumes: {}`" in refusal.value.hint
     assert not may_get_volumes(parse(f"name: shop\n{RUN}{lines}\nvolumes: {{}}"))
+
+
+def test_an_app_that_merely_allows_untrusted_nodes_gets_its_volume():
+    assert kept(python("sqlite3.connect('a.db')"), RUN + "untrusted: true") == ["a.db"]
 
 
 def test_a_database_outside_the_apps_folder_gets_no_volume():

@@ -43,7 +43,6 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
         ("volumes: {a: {path: a, failover: 5s}}", "between 30s"),
         ("volumes: {a: a}\nreplicas: 2", "more than one replica"),
         ("volumes: {a: a}\nautoscale: {max: 2, cpu: 50%}", "above one replica"),
-        ("volumes: {a: a}\nuntrusted: hosted", "untrusted nodes"),
     ],
 )
 def test_a_mistake_is_named(lines, problem):

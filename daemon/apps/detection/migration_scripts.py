@@ -39,6 +39,7 @@ _DESTROYS = re.compile(
     r"\.(down|downgrade|migrateDown|undoLastMigration)\(|\bmigrate\.rollback\(|child_process|\bsubprocess\b|os\.system",
     re.IGNORECASE,
 )
+_DELETES = re.compile(r"\b(remove|unlink|rmtree|delete)\(|\breplace\s+into\b", re.IGNORECASE)
 _HISTORY = re.compile(r"\binsert\s+into\s+\S*migrations?\b", re.IGNORECASE)
 _CREATES = re.compile(r"\bcreate\s+table\s+if\s+not\s+exists\b|\bcreate_all\b", re.IGNORECASE)
 _NOT_REPEATABLE = re.compile(
@@ -64,6 +65,17 @@ def only_migrates(project: Project, steps: list[Step]) -> bool:
     ]
     commands = [step for step in commands if not _HARMLESS.fullmatch(step.text)]
     return bool(commands) and all(_migrates(project, step) for step in commands)
+
+
+def only_creates_tables(project: Project, code: str) -> bool:
+    """Return whether code, with the SQL files that it names, creates missing tables and deletes nothing."""
+    names = set(_SQL_FILE.findall(code))
+    scripts = sorted(path for path in project.all_paths if posixpath.basename(path) in names)
+    if len(scripts) > FILES_MAX:
+        return False
+    project.need(scripts)
+    text = _COMMENT.sub("", "\n".join([code, *map(project.text, scripts)]))
+    return _CREATES.search(text) is not None and not _DESTROYS.search(text) and not _DELETES.search(text)
 
 
 def script_files(project: Project, steps: list[Step]) -> list[str]:

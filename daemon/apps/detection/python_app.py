@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from daemon.apps.detection.main_block import table_calls
 from daemon.apps.detection.platform_settings import RENDER_HOST, database_parts, read_platform_settings
 from daemon.apps.detection.project import Choice, Draft, Project
 from daemon.apps.detection.python_packages import Packages, read_packages, workspace_members
@@ -189,7 +190,8 @@ def _expects_own_folder(project: Project, folder: str) -> bool:
 def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry, member: str = "") -> None:
     """Choose the server of an app object. `member` is the project's folder in a uv workspace, with a final slash."""
     draft.summary = f"a {entry.framework} app"
-    target = f"{_module_of(project, draft, entry.path, member)}:{entry.name}"
+    module = _module_of(project, draft, entry.path, member)
+    target = f"{module}:{entry.name}"
     called = f"'{target}()'" if entry.is_factory else target
     if FRAMEWORKS[entry.framework] == "wsgi":
         server, command = "gunicorn", GUNICORN.format(called)
@@ -203,11 +205,30 @@ def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry, mem
         if "hypercorn" in packages.names and server not in packages.names:
             server, command = "hypercorn", f"hypercorn {called} --bind 127.0.0.1:$PORT"
     why, folder = f"{member}{entry.path} creates the {entry.framework} app", entry.path.partition("/")[0]
+    if creation := _table_command(project, packages, entry, module):
+        command, why = f"{creation} && exec {command}", f"{why}; its main block creates the tables"
     if not member and _expects_own_folder(project, folder):
         command, why = f"cd {folder} && {command}", f"{why}, which reads ../.env"
     draft.choose("command", command, why)
     if server not in packages.names:
         _add_server(draft, packages, server)
+
+
+def _table_command(project: Project, packages: Packages, entry: Entry, module: str) -> str:
+    """Return the command that creates the tables as the entry point's main block does, or ""."""
+    if packages.names & {"alembic", "flask-migrate"} or not all(map(str.isidentifier, module.split("."))):
+        return ""
+    calls = table_calls(project, entry.path)
+    if not calls:
+        return ""
+    statements, names = list(calls), {name for used in calls.values() for name in used}
+    if entry.framework == "Flask":
+        app = f"{entry.name}()" if entry.is_factory else entry.name
+        statements.insert(0, f"{app}.app_context().push()")
+        names.add(entry.name)
+    imports = f"from {module} import {', '.join(sorted(names))}"
+    # The import may start threads, for which an ordinary exit would wait.
+    return f"python -c 'import os; {imports}; {'; '.join(statements)}; os._exit(0)'"
 
 
 def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> None:

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -117,6 +121,61 @@ def test_a_server_that_is_not_listed_is_installed_by_the_build(files: dict[str, 
 )
 def test_an_old_gunicorn_gets_the_setuptools_that_it_imports(requirements: str, build: str) -> None:
     assert manifest({"requirements.txt": requirements, "Procfile": "web: gunicorn app:app"}).build == build
+
+
+CREATE = "def init_db():\n    run('CREATE TABLE IF NOT EXISTS a (b)')\n"
+FROM_FILE = "def init_db():\n    run(open('schema.sql').read())\n"
+
+
+def with_main_block(module: str, block: str) -> dict[str, str]:
+    text = f"app = Flask(__name__)\ndb = SQLAlchemy(app)\n{module}if __name__ == '__main__':\n{block}    app.run()\n"
+    return {"requirements.txt": "flask", "app.py": text}
+
+
+@pytest.mark.parametrize(
+    ("files", "call"),
+    [
+        (with_main_block("", "    with app.app_context():\r\n        db.create_all()  # once\r\n"), "db.create_all()"),
+        (with_main_block("", "    if is_new:\n        db.metadata.create_all(bind=db.engine)\n"), "(bind=db.engine)"),
+        (with_main_block(CREATE + "def forget():\n    run('DROP TABLE a')\n", "    init_db()\n"), "init_db()"),
+        ({**with_main_block("import store\n", "    store.init_db()\n"), "store.py": CREATE}, "store.init_db()"),
+        ({**with_main_block(FROM_FILE, "    init_db()\n"), "schema.sql": "create table if not exists a"}, "init_db()"),
+        (with_main_block("", "    db.drop_all()\n    db.create_all()\n"), "push(); db.create_all()"),
+    ],
+)
+def test_the_tables_of_a_main_block_are_created_before_the_server_starts(files: dict[str, str], call: str) -> None:
+    creation, server = manifest(files).command.split(" && exec ")
+    assert f"{call}; os._exit(0)" in creation
+    assert server.startswith("gunicorn app:app ")
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        with_main_block(CREATE + "    run('DROP TABLE a')\n", "    init_db()\n"),
+        with_main_block(CREATE + "    os.remove('a.db')\n", "    init_db()\n"),
+        with_main_block(CREATE, "    if is_new:\n        init_db()\n"),
+        with_main_block("NAME = 'a.base'\n", "    from models import base\n    base.create_all()\n"),
+        {**with_main_block(FROM_FILE, "    init_db()\n"), "schema.sql": "DROP TABLE a; CREATE TABLE IF NOT EXISTS a"},
+        {**with_main_block("", "    db.create_all()\n"), "requirements.txt": "flask\nflask-migrate"},
+    ],
+)
+def test_a_main_block_that_may_harm_the_data_is_not_run(files: dict[str, str]) -> None:
+    assert manifest(files).command.startswith("gunicorn app:app ")
+
+
+def test_the_command_for_a_main_block_creates_the_tables_and_ends(tmp_path: Path) -> None:
+    module = (
+        "import sqlite3, threading\nfrom unittest.mock import Mock\n"
+        "Flask = lambda name: Mock()\napp = Flask(__name__)\n"
+        "threading.Thread(target=threading.Event().wait).start()\n"
+        "def init_db():\n    sqlite3.connect('a.db').execute('CREATE TABLE IF NOT EXISTS notes (text)')\n"
+        "if __name__ == '__main__':\n    init_db()\n    app.run()\n"
+    )
+    (tmp_path / "app.py").write_text(module)
+    creation = manifest({"requirements.txt": "flask", "app.py": module}).command.partition(" && ")[0]
+    subprocess.run([sys.executable, *shlex.split(creation)[1:]], cwd=tmp_path, check=True, timeout=60)
+    assert b"notes" in (tmp_path / "a.db").read_bytes()
 
 
 def test_a_new_django_project_migrates_its_sqlite_file_at_start() -> None:

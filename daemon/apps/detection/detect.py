@@ -119,18 +119,19 @@ def detect(
         return wanting(needed.paths)
     apply_findings(draft, findings, is_saved=arguments is None)
     if arguments is None:
-        _lift_memory_limit(draft, request.stored)
+        _lift_limits(draft, request.stored)
         apply_stored(draft, request.stored)
     return as_detection(draft)
 
 
-def _lift_memory_limit(draft: Draft, stored: Mapping[str, str | None]) -> None:
-    """Write the detected size as a reservation, because `memory` in a saved app.yaml is a limit."""
-    resources = draft.pairs("resources")
-    if "memory" not in resources or "resources.memory" in stored:
+def _lift_limits(draft: Draft, stored: Mapping[str, str | None]) -> None:
+    """Write the detected memory as a reservation, and no disk size, because both are limits in a saved app.yaml."""
+    if not (resources := dict(draft.pairs("resources"))):
         return
-    renamed = {("memory_reserved" if key == "memory" else key): value for key, value in resources.items()}
-    draft.choose("resources", renamed, draft.choices["resources"].reason)
+    resources.pop("disk", None)
+    if "memory" in resources and "resources.memory" not in stored:
+        resources["memory_reserved"] = resources.pop("memory")
+    draft.choose("resources", resources, draft.choices["resources"].reason)
 
 
 def _draft_without_new_database(project: Project, request: Request) -> Draft:

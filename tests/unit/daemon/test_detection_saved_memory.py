@@ -1,4 +1,4 @@
-"""The memory size in a manifest that `freecloud init` saves."""
+"""The memory and disk sizes in a manifest that `freecloud init` saves."""
 
 from __future__ import annotations
 
@@ -24,3 +24,13 @@ def test_a_stored_limit_stays_one() -> None:
         100 * MIB,
         None,
     )
+
+
+def test_only_a_stored_disk_size_is_saved() -> None:
+    files = {
+        "package.json": '{"dependencies": {"next": "15"}, "scripts": {"build": "next build", "start": "next start"}}'
+    }
+    assert manifest(files).resources.disk_bytes == 2048 * MIB
+    assert not manifest(files, arguments=None).resources.is_disk_reserved
+    stored = manifest(files, arguments=None, stored={"resources.disk": "1Gi"}).resources
+    assert (stored.is_disk_reserved, stored.disk_bytes) == (True, 1024 * MIB)

@@ -131,7 +131,7 @@ def expects_successor(state: LedgerState, me: NodeId, plan: ReplicaPlan) -> bool
 
 def volume_folders(state: LedgerState, plan: ReplicaPlan) -> bytes | None:
     """Identify a replica's volumes and their folders, or return None if one has none. New content gets a new folder."""
-    record, lines = state.volumes.apps.get(plan.app), []
+    record, lines = state.volumes.apps.get(plan.volume_app), []
     for spec in plan.volumes:
         if record is None or (volume := record.volume(spec.name)) is None:
             return None

@@ -323,6 +323,7 @@ class AppServices:
         )
         mesh.server.register(FETCH_DEPENDENCIES, self._dependency_locks.serve)
         self._runner = self._make_runner(channel)
+        self._local.admission = self._runner.switchovers
         self._logs = AppLogs(mesh.home.logs, mesh.peers, self._live_replicas, lambda: mesh.ledger.state)
         self._logs.register(mesh.server)
         self._exec = AppExec(self._runner.replica, mesh.peers)

@@ -244,6 +244,7 @@ class Replica:
         if self._retire_reason is None:
             self._retire_reason = reason
             self._leave_s = leave_s if self._health is ReplicaHealth.HEALTHY and not self.plan.exclusive else 0.0
+            self._door_open = self._door_open and self._leave_s > 0
             self._tell(ReplicaHealth.STOPPING, reason)
             self._life.cancel()
 

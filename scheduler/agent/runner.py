@@ -39,8 +39,9 @@ from scheduler.agent.kept_ports import KeptPorts
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
-from scheduler.agent.replica import DRAIN_S, VOLUME_DRAIN_S, Replica
+from scheduler.agent.replica import DRAIN_S, LEAVE_S, VOLUME_DRAIN_S, Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.agent.switchover import Switchovers
 from scheduler.builds.builder import Builder
 from scheduler.builds.lock_source import LockSource
 from scheduler.builds.toolchain import PackageSource
@@ -165,14 +166,15 @@ class Runner:
             images=images,
             current_plan=self._current_plan,
         )
-        self._init_helpers()
+        self._init_helpers(reported)
 
-    def _init_helpers(self) -> None:
+    def _init_helpers(self, reported: Callable[[], Iterable[ReplicaReport]]) -> None:
         ledger, source = self._ledger, self._source
         self._runs = None if ledger is None else OneOffRunner(self._me, ledger, self._around, source.plan_for)
         self._kept = KeptFolders(self._me, self._around, source, ledger, self._newcomers, self._on_change)
         self._checks = data_checks.DataChecks(self._around, self.replicas)
         self._early = EarlyBuilds(self._around, source.plan_for)
+        self.switchovers = Switchovers(self._me, self._around, self.replica, lambda: (*reported(), *self.reports()))
 
     def _init_state(self, config: RunnerConfig, source: AssignmentSource) -> None:
         self._me, self._source, self._drain_s = config.node_id, source, config.drain_s
@@ -319,10 +321,12 @@ class Runner:
         for replica_id in plan.stop:
             drain_s = max(self._drain_s, self._replicas[replica_id].plan.request_timeout_s)
             drain_s = min(drain_s, VOLUME_DRAIN_S) if replica_id in awaited else drain_s
-            self._replicas[replica_id].retire("no longer assigned to this node", drain_s=drain_s)
+            self._retire(nursery, self._replicas[replica_id], drain_s)
         for replica_id, replica in self._replicas.items():
             if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
                 replica.hurry()  # its app was removed and deployed again
+            if self.switchovers.is_due_to_restart(replica):
+                nursery.start_soon(_restart, replica)
         self._note_ports()
         self._refused.clear()
         for assignment in () if self._stopping else (each for each in plan.start if each.app not in self._suspended):
@@ -335,6 +339,12 @@ class Runner:
                 self._refused[assignment.replica_id] = f"internal error: {isolation.failure}"
         if self._ledger is not None and not self._stopping:
             self._early.compare(nursery, self._ledger.state, assigned.values())
+
+    def _retire(self, nursery: trio.Nursery, replica: Replica, drain_s: float) -> None:
+        is_awaited = self.switchovers.needs_last_look(replica)
+        replica.retire("no longer assigned to this node", leave_s=0.0 if is_awaited else LEAVE_S, drain_s=drain_s)
+        if is_awaited:
+            nursery.start_soon(self.switchovers.look_last, replica)
 
     def _assigned(self) -> Mapping[str, Assignment]:
         plans = {replica_id: replica.plan for replica_id, replica in self._replicas.items()}
@@ -370,9 +380,13 @@ class Runner:
     async def _donor_end(self, plan: ReplicaPlan) -> trio.Event | None:
         """Return the end of a replica whose files this one should wait for.
 
-        With volumes that is any earlier one of the release. Otherwise it must be stopping already, and hold data.
+        With volumes that is any earlier one of the release, or an earlier process with volumes, whose end may add one.
+        Otherwise it must be stopping already, and hold data.
         """
         for other in self.replicas():
+            is_earlier = other.plan.app == plan.app and other.plan.assignment_index < plan.assignment_index
+            if is_earlier and other.has_files and other.plan.container is None and other.plan.volumes and plan.volumes:
+                return other.ended
             if other.plan.replica_id == plan.replica_id or not other.has_files or not is_successor(other.plan, plan):
                 continue
             if plan.volume_app:
@@ -521,6 +535,11 @@ class Runner:
         await self._around.runtime.abandon(folder.run)
         await self._around.runtime.abandon(folder.installation)
         await self._kept.put(folder, None)
+
+
+async def _restart(replica: Replica) -> None:
+    with Isolation(f"restarting {replica.plan.replica_id}"):
+        await replica.restart_in_place()
 
 
 async def _at_once(replica_id: str) -> None:

@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
+from typing import Protocol
 
 import trio
 
@@ -184,6 +185,13 @@ def open_loopback_now(
     return None
 
 
+class Admission(Protocol):
+    """Delays the first connections to a replica; see `scheduler.agent.switchover`."""
+
+    def must_wait(self, replica_id: str) -> bool: ...
+    async def wait(self, replica_id: str) -> None: ...
+
+
 class LocalReplicas:
     """Connects to this node's replicas, and counts the open connections so that a replica can be drained.
 
@@ -194,6 +202,7 @@ class LocalReplicas:
 
     def __init__(self, local_port: Callable[[str, int], LocalPort | None]) -> None:
         self._local_port = local_port
+        self.admission: Admission | None = None
         self.tunnels = self.tunnels_open = 0  # from the ingresses of other nodes: since the start, and now
         self._is_stopping = False
         self._no_tunnels = trio.Event()  # set only while the node stops
@@ -204,9 +213,12 @@ class LocalReplicas:
         """A connection to the replica, if it runs here by this very assignment.
 
         Raises:
-            RefusedError: It does not; nothing was sent.
+            RefusedError: It does not, or it waits for its data; nothing was sent.
             UnreachableError, DeadlineError: It takes no connection.
         """
+        if self.admission is not None and self.admission.must_wait(replica_id):
+            with trio.move_on_at(deadline):
+                await self.admission.wait(replica_id)
         port = self._local_port(replica_id, assignment_index)
         if port is None:
             raise RefusedError(
@@ -227,6 +239,8 @@ class LocalReplicas:
 
     def connect_now(self, replica_id: str, assignment_index: int, reactor: Reactor) -> ReplicaStream | None:
         """Begin to connect from a callback, as `open_loopback_now` does. Return None if `connect` is needed."""
+        if self.admission is not None and self.admission.must_wait(replica_id):
+            return None
         port = self._local_port(replica_id, assignment_index)
         stream = None if port is None else open_loopback_now(port, reactor, partial(self._leave, replica_id))
         if stream is not None:

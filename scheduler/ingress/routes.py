@@ -55,9 +55,10 @@ class Scaling(NamedTuple):
 class AppRoute:
     """The replicas that can serve one app.
 
-    `suspected` lists ready replicas on nodes that SWIM suspects; they are a last resort. `coming` counts replicas on
-    live nodes that are starting or have not reported yet. Requests wait briefly for those, because Raft can deliver the
-    removal of an old replica before gossip reports the new one as ready.
+    `suspected` lists ready replicas that are a last resort: those on nodes that SWIM suspects, and the successor of an
+    app's only replica while that still serves. `coming` counts replicas on live nodes that are starting or have not
+    reported yet. Requests wait briefly for those, because Raft can deliver the removal of an old replica before gossip
+    reports the new one as ready.
     """
 
     name: str
@@ -152,6 +153,7 @@ def build_routes(
             by_app[assignment.app].append(assignment)
     route = partial(_route, nodes=nodes, reports=reports, sleepers=sleepers, scaling=scaling or {})
     route = partial(route, http=http or {}, guards=guards or {}, restarts=restarts or {})
+    route = partial(route, lone={name for name, app in apps.items() if app.replicas == 1})
     return RouteTable(
         {name: route(name, placed, is_worker=(name, apps[name].current) in workers) for name, placed in by_app.items()},
         {
@@ -271,6 +273,7 @@ def _route(
     http: Mapping[str, Http],
     guards: Mapping[str, RouteGuard],
     restarts: Mapping[NodeId, float],
+    lone: Container[str],
     *,
     is_worker: bool = False,
 ) -> AppRoute:
@@ -293,6 +296,11 @@ def _route(
                 starting.append(target)
             continue
         (suspected if nodes[assignment.node].suspected else ready).append(target)
+    if name in lone and len(ready) > 1:
+        oldest = min(ready, key=lambda each: each.assignment_index)
+        if reports[oldest.replica_id, oldest.assignment_index, oldest.node].checked_restart >= 0:
+            suspected += [each for each in ready if each != oldest]  # see `scheduler.agent.switchover`
+            ready = [oldest]
     ready.sort(key=_order)
     suspected.sort(key=_order)
     return AppRoute(

@@ -38,6 +38,16 @@ def test_a_replica_is_ready_when_it_is_assigned_and_reported_healthy() -> None:
     assert ready(both, {A: nodes[A]}) == ["web-1"], "a node that is down gets nothing"
 
 
+@pytest.mark.parametrize(("replicas", "checked", "first"), [(1, 0, ["web-9"]), (2, 0, None), (1, -1, None)])
+def test_the_successor_of_an_only_replica_that_may_write_data_is_a_last_resort(replicas, checked, first) -> None:
+    reports = (replace(report("web-9"), checked_restart=checked), report("web-10", index=6))
+    both = {"web-10": assignment("web-10", A, index=6), "web-9": assignment("web-9", A)}
+    apps = {"web": replace(APPS["web"], replicas=replicas)}
+    route = build_routes(apps, both, {A: ReportedReplicas(reports, False)}).apps["web"]
+    assert [each.replica_id for each in route.ready] == (first or ["web-10", "web-9"])
+    assert [each.replica_id for each in route.suspected] == (["web-10"] if first else [])
+
+
 def test_a_table_looks_at_each_assignment_once_however_many_apps_there_are() -> None:
     """It is made anew at every change, on every node, between two heartbeats."""
 

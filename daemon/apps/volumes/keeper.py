@@ -71,6 +71,17 @@ class Keeper:
                 await self.attach(replica)
             return added
 
+    async def keep_stopped(self, replica: Replica) -> list[VolumeSpec]:
+        """Add volumes for the data of a replica that a move has stopped. It creates them if the move is abandoned."""
+        plan, folder = replica.plan, replica.folder
+        data = (await written_files(plan, self._runner.context, folder)).data
+        if not data or self._manifest(plan.app).installation is not None:
+            return []
+        added = await self._volumes_for(data, plan, folder, plan.volumes)
+        await self._amend(plan, added)
+        await replica.restart_in_place()
+        return added
+
     async def link_databases(self, replica: Replica) -> None:
         """Restart a replica that has created a SQLite database in a `writes` volume, which makes that a link."""
         if await self._attachments().has_unlinked_database(replica.plan.app):

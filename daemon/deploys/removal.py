@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
 from daemon.accounts import store as accounts
@@ -14,7 +15,8 @@ from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.processes import process_apps
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
-from daemon.deploys.steps.written_data import check_replicas_may_end
+from daemon.deploys.steps.written_data import KEEPING_LEVEL, check_replicas_may_end
+from daemon.deploys.stopping import EXIT_WAIT_S, wait_for_exit
 from daemon.deploys.views.apps import app_document
 from daemon.deploys.views.sites import site_documents
 from daemon.documents.apps import AppRemoved, RemovalEffects
@@ -23,6 +25,7 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
 from daemon.web.auth import app_of
 from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError
+from mesh.levels import GATE
 from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
 from scheduler.manifest.servers import SERVERS
 from scheduler.shared_databases import check_removable, databases_in_use
@@ -38,6 +41,7 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
         deadline = change_deadline(services)
         await services.ledger.read_barrier(deadline=deadline)
     await _keep_record(services, name)
+    await _keep_last_writes(services, name)
     deadline = change_deadline(services)
     await _forget_project(services, name, deadline)
     await services.scheduler.remove(name, deadline=deadline)
@@ -84,6 +88,23 @@ async def _keep_record(services: AppComponents, name: str) -> None:
             what = f"cannot keep the secrets and settings of {name} with its data"
             hint = "delete a secret, or the data of an app that `freecloud apps removed` lists, and try again"
             raise RefusedError(what, why=error.what, hint=hint, code=error.stable_code) from error
+
+
+async def _keep_last_writes(services: AppComponents, name: str) -> None:
+    """Stop a process app with volumes, because the end of its replica can add one only while the app exists."""
+    from daemon.deploys.removed.records import record_of_running, write_removed
+
+    if not services.volumes.written.replicas_of(name):
+        return
+    manifest = services.scheduler.manifest_of(name)
+    if not manifest.volumes or manifest.installation is not None or not GATE.allows(KEEPING_LEVEL):
+        return
+    before = record_of_running(services, name)
+    await services.scheduler.switch(name, stop=True, deadline=change_deadline(services))
+    await wait_for_exit(services, name, EXIT_WAIT_S)
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    if services.scheduler.manifest_of(name) != manifest:
+        await write_removed(services, replace(record_of_running(services, name), nodes=before.nodes))
 
 
 async def _end_automatic_deploys(services: AppComponents, name: str, deadline: float) -> None:

@@ -1,7 +1,13 @@
-"""An app that stores files and SQLite rows at the paths that its requests name, so that no source shows its data."""
+"""An app that stores files and rows at the paths that its requests name, so that no source shows its data.
+
+Rows go into a JSON file if the path ends in `.json`, into SQLite with a rollback journal if it ends in `.sqlite`, and
+otherwise into SQLite in WAL mode.
+"""
 
 from __future__ import annotations
 
+import json
+from http.client import HTTPException
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -21,7 +27,8 @@ def database(path):
     if path not in databases:
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         databases[path] = engine.connect(path, isolation_level=None)
-        databases[path].executescript("PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (text PRIMARY KEY)")
+        mode = "DELETE" if path.endswith("ite") else "WAL"
+        databases[path].executescript(f"PRAGMA journal_mode={mode}; CREATE TABLE IF NOT EXISTS rows (text PRIMARY KEY)")
     return databases[path]
 
 
@@ -36,6 +43,13 @@ def act(verb, path="", text=""):
         Path(path).unlink(missing_ok=True)
     elif verb == "exit":
         os._exit(1)
+    elif verb == "files":
+        found = (Path(folder, name) for folder, _, names in os.walk(".", followlinks=True) for name in names)
+        return {str(each): each.read_text() for each in found if each.suffix == path}
+    elif verb == "insert" and path.endswith(".json"):
+        act("put", path, json.dumps([*act("rows", path), text]))
+    elif verb == "rows" and path.endswith(".json"):
+        return json.loads(act("get", path) or "[]")
     elif verb == "insert":
         database(path).execute("INSERT OR IGNORE INTO rows VALUES (?)", (text,))
     elif verb == "rows":
@@ -83,9 +97,21 @@ class Scribe:
         return self.must("deploy", self.folder)
 
     def ask(self, verb: str, path: str = "", text: str = ""):
-        return ask(self.node, self.name, f"/{verb}?{urlencode({'path': path, 'text': text})}")
+        return ask(self.node, self.name, _target(verb, path, text))
+
+    def ask_once(self, verb: str, path: str = "", text: str = ""):
+        """Return the answer, or None if the request has failed. It may then have had its effect or not."""
+        try:
+            status, _, body = self.node.get(self.name, _target(verb, path, text), timeout=120)
+        except (OSError, HTTPException):
+            return None
+        return json.loads(body) if status == 200 else None
 
     def volumes(self) -> dict[str, str | None]:
         """Return the path of each of its volumes by name, or None for one that is unused."""
         listed = self.node.client.get("/v1/volumes")["volumes"]
         return {each["name"]: each["path"] for each in listed if each["app"] == self.name}
+
+
+def _target(verb: str, path: str, text: str) -> str:
+    return f"/{verb}?{urlencode({'path': path, 'text': text})}"

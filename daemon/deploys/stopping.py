@@ -17,6 +17,7 @@ EXIT_WAIT_S = 15.0
 
 async def stop(services: AppComponents, name: str) -> AppStopped:
     await check_replicas_may_end(services, name)
+    await services.volumes.written.before_stop(name)
     is_changed = await services.scheduler.switch(name, stop=True, deadline=change_deadline(services))
     summary = app_summary(services, name)
     stopping = await wait_for_exit(services, name, EXIT_WAIT_S)

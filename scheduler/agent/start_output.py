@@ -2,6 +2,7 @@
 
 A command that fills in a shipped configuration, or collects a site's assets, does so again for the next release. If
 those files counted as the app's data, they would hide the next release's.
+Of a container's start, only the times are noted.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import time
 
 import trio
 
-from scheduler.agent import file_kinds
+from scheduler.agent import container_starts, file_kinds
 from scheduler.agent.generated_assets import generated_assets
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.written_files import INVENTORY, add_to_inventory, is_sqlite, read_inventory, written_below
@@ -32,8 +33,9 @@ class StartOutput:
 
     async def begin(self) -> None:
         """Note what the app has written already. Call it just before the launch."""
-        is_process = self._plan.container is None and self._plan.runtime != STATIC
-        if is_process and (self._folder.path / INVENTORY).exists():
+        if self._plan.container is not None:
+            await trio.to_thread.run_sync(container_starts.begin, self._folder.work)
+        elif self._plan.runtime != STATIC and (self._folder.path / INVENTORY).exists():
             self._earlier = await trio.to_thread.run_sync(self._list_written)
 
     def end(self) -> None:
@@ -47,9 +49,17 @@ class StartOutput:
             await self._has_ended.wait()
         finally:
             self.end()
-            if (earlier := self._earlier) is not None:
-                with trio.CancelScope(shield=True):
+            with trio.CancelScope(shield=True):
+                if self._plan.container is not None:
+                    await trio.to_thread.run_sync(self._record_end)
+                elif (earlier := self._earlier) is not None:
                     await trio.to_thread.run_sync(self._record, earlier)
+
+    def _record_end(self) -> None:
+        try:
+            container_starts.end(self._folder.work, self._end_ns)
+        except OSError as error:
+            logger.warning("cannot record the end of the start of %s: %s", self._plan.replica_id, error)
 
     def _mounts(self) -> set[str]:
         volumes = [each for each in self._plan.volumes if not each.is_merged]

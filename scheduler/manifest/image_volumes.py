@@ -30,6 +30,12 @@ def image_volumes_of(manifest: Manifest) -> list[VolumeSpec]:
     return [each for each in manifest.volumes if manifest.container and each.name == volume_name(each.path)]
 
 
+def is_for_found_data(volume: VolumeSpec) -> bool:
+    """Return whether a node has added a container's volume, and has chosen its name."""
+    names = {volume_name("./" * attempt + volume.path) for attempt in range(CONTAINER_VOLUMES_MAX)}
+    return volume.is_found and volume.name in names
+
+
 def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
     """Give a new release the image volumes of the one that it replaces, whatever its own image declares.
 
@@ -38,10 +44,14 @@ def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
     Raises:
         UsageError: The manifest cannot keep one of them, and does not give it up.
     """
-    if not _may_keep(manifest):
+    if manifest.container is None or gives_up_files(manifest):
         return manifest
     carried = [each for each in before.volumes if each.is_found and before.container is not None]
-    for volume in dict.fromkeys([*carried, *image_volumes_of(before)]):
+    if manifest.container.project:  # its plan decides about the volumes that the compose file has had
+        inheritable = [each for each in carried if is_for_found_data(each)]
+    else:
+        inheritable = [*carried, *image_volumes_of(before)]
+    for volume in dict.fromkeys(inheritable):
         if any(each.name == volume.name for each in manifest.volumes):
             continue
         what = f"the data of {manifest.name} in {volume.path} is in the volume {volume.name}, which would not be used"
@@ -54,7 +64,7 @@ def with_inherited(manifest: Manifest, before: Manifest) -> Manifest:
                 )
                 raise UsageError(what, why=f"the new volume {other.name} has that path", hint=hint, code="app.settings")
         elif volume.path not in mounted_paths(manifest):
-            if why := _obstacle(manifest, manifest.replicas):
+            if why := own_volume_obstacle(manifest, manifest.replicas):
                 hint = f"undo that, or set {OPT_OUT} to run without this data"
                 raise UsageError(what, why=why, hint=hint, code="app.settings")
             inherited = volume if volume.is_found else VolumeSpec(volume.name, volume.path)
@@ -73,7 +83,7 @@ def with_declared(
     """
     notices = []
     for path in _uncovered(manifest, declared):
-        if _may_keep(manifest) and not _obstacle(manifest, replicas):
+        if _may_keep(manifest) and not own_volume_obstacle(manifest, replicas):
             manifest, name = _with_volume(manifest, path), volume_name(path)
             state = "existing" if name in existing else "new"
             notices.append(
@@ -84,7 +94,7 @@ def with_declared(
 
 def unkept_paths(manifest: Manifest, declared: Iterable[str], replicas: int) -> tuple[list[str], str]:
     """Return the `VOLUME`s that an app cannot keep and that its owner has not given up, and the reason."""
-    why = _obstacle(manifest, replicas)
+    why = own_volume_obstacle(manifest, replicas)
     if manifest.discards_files or not why:
         return [], ""
     return _uncovered(manifest, declared), why
@@ -110,14 +120,17 @@ def with_carried(manifest: Manifest, added: Sequence[VolumeSpec], mounts: Sequen
     return with_specs(single, [*kept, *new])
 
 
+def gives_up_files(manifest: Manifest) -> bool:
+    """Return whether a container has `volumes: {}`. A release of version 0.3.0 shows that only by naming the key."""
+    assert manifest.container is not None
+    return manifest.discards_files or (not manifest.volumes and "volumes" in manifest.container.named)
+
+
 def _may_keep(manifest: Manifest) -> bool:
-    container = manifest.container
-    if container is None or container.project:
-        return False
-    return bool(manifest.volumes) or "volumes" not in container.named
+    return manifest.container is not None and not manifest.container.project and not gives_up_files(manifest)
 
 
-def _obstacle(manifest: Manifest, replicas: int) -> str:
+def own_volume_obstacle(manifest: Manifest, replicas: int) -> str:
     """Say why an app cannot get one more volume, or return ""."""
     if max(replicas, manifest.autoscale.max if manifest.autoscale else 0) > 1:
         return "an app with volumes cannot have more than one replica"

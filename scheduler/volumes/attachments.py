@@ -19,7 +19,7 @@ import trio
 
 from consensus.ledger.features.volume_records import AddVolume, AppVolumes, for_volumes
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, FailedError, OutcomeUnknown, UnavailableError
+from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from scheduler.agent.assignments import Ledger
 from scheduler.agent.context import RunRole
@@ -35,6 +35,7 @@ from scheduler.runtimes.sandbox import Sandbox
 from scheduler.volumes import first_files, links, mount_points, run_files
 from scheduler.volumes.contents import Contents, Place, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
+from scheduler.volumes.layer_data import LINKED_PATH
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.seen_files import Written
 from scheduler.volumes.steps import UNNAMED, may_write
@@ -222,12 +223,15 @@ class Attachments:
         """Create a volume from what a stopped container has at its path. Return False if it has written nothing."""
         path = next(each.path for each in mounts_of(plan) if each.volume == name)
         seen, written = await self.written_at(plan, work, path)
-        if seen is None or written is Written.NOTHING:
+        if written is Written.NOTHING and path != LINKED_PATH:
             return False
         place = Place(self.folders(plan.volume_app), name, secrets.token_hex(8))
         try:
             await self._contents.make_empty(place, has_owners=True)
-            await self._contents.carry(place, seen)
+            if seen is not None and written is not Written.NOTHING:
+                await self._contents.carry(place, seen)
+            else:
+                await self._contents.link_files("fill", plan, work, place.content)
         except BaseException:
             with trio.CancelScope(shield=True):
                 await self._contents.delete(place)
@@ -235,7 +239,7 @@ class Attachments:
         with trio.CancelScope(shield=True):
             is_recorded = await self._record_folder(place)
         await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
-        if is_recorded:
+        if is_recorded and seen is not None:
             await self._contents.remove_carried(plan, seen)
         return True
 
@@ -323,6 +327,7 @@ class Attachments:
             (folders.runs / run.run_id).write_text(json.dumps(run.stored()))
 
         running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
+        run = replace(run, linked=await self._link_files(request, contents))
         contents |= await self._file_copies(request, record)
         if merged or files:
             await self._collect_live(record.app)
@@ -331,6 +336,20 @@ class Attachments:
         add = mount_points.with_folders if plan.container is None else _with_mounts
         lock = folders.writer(plan.app) if request.role == "replica" else None
         return lambda launch: replace(add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX)
+
+    async def _link_files(self, request: AttachRequest, contents: Mapping[str, Path]) -> str:
+        """Give a container links to its data beside the image's files. Return their folder, if the run adds to it."""
+        plan = request.plan
+        name = next((spec.name for spec in plan.volumes if spec.path == LINKED_PATH), None)
+        if name is None or request.work is None or request.role == "exec":
+            return ""
+        await self._contents.link_files(request.role, plan, request.work, contents[name])
+        return str(contents[name]) if request.role == "replica" else ""
+
+    async def _collect_linked(self, run: VolumeRun, *, has_ended: bool) -> None:
+        if run.linked:
+            work = ReplicaFolder(Path(run.run_folder).parent).work
+            await self._contents.collect_linked(work, Path(run.linked), has_ended=has_ended)
 
     async def _file_copies(self, request: AttachRequest, record: AppVolumes) -> dict[str, Path]:
         """Return the file to mount for each volume that keeps a container's changes to one of its `files`."""
@@ -382,6 +401,10 @@ class Attachments:
 
     async def _collect(self, app: str, run: VolumeRun) -> None:
         """Put what an ended run has written beside its volumes' links and mounts into the volumes."""
+        try:
+            await self._collect_linked(run, has_ended=True)
+        except FreecloudError as error:  # the files stay in the layer, for its next start or to be set aside
+            self._note("volume.failed", f"what {app} wrote beside the files of its image is not kept: {error}")
         if not run.work:
             return
         for path in run.paths:
@@ -396,6 +419,7 @@ class Attachments:
         """Do the same for the running replica, and leave its files as they are. The caller holds the app's lock."""
         volumes = self.folders(app).path
         for run, _ in await self.live(app):
+            await self._collect_linked(run, has_ended=False)
             if run.role == "replica" and run.work:
                 for path in (*run.files, *run.merged):
                     await trio.to_thread.run_sync(partial(run_files.collect, run, volumes, path, has_ended=False))

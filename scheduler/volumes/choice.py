@@ -57,7 +57,7 @@ def volumes_for(
         folder, is_own = _folder_of(path, shipped, [*taken, *(each.path for each in chosen)])
         if not _PLAIN_PATH.fullmatch(folder) or sum(each.is_found for each in (*present, *chosen)) >= FOUND_MAX:
             folder, is_own = ".", False
-        name = _free_name(folder, {*names, *(each.name for each in (*present, *chosen))})
+        name = free_name(folder, {*names, *(each.name for each in (*present, *chosen))})
         # An app may rename uploads into their folder, which fails across a mount.
         is_mount = is_own and is_database(path)
         chosen.append(VolumeSpec(name, folder, is_merged=not is_mount, is_found=True))
@@ -77,7 +77,7 @@ def _folder_of(path: str, shipped: Container[str], taken: Collection[str]) -> tu
     return mixed, False
 
 
-def _free_name(folder: str, names: Container[str]) -> str:
+def free_name(folder: str, names: Container[str]) -> str:
     """Name a volume so that the owner does not choose the same name by accident."""
     path = "files" if folder == "." else folder
     while (name := volume_name(path)) in names:

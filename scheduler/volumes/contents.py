@@ -8,8 +8,9 @@ from __future__ import annotations
 import json
 import os
 import platform
+import posixpath
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -27,8 +28,9 @@ from scheduler.manifest.container_spec import ARCHITECTURES, Image, SharedMount
 from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import links, seen_files
+from scheduler.volumes import linked_files, links, seen_files
 from scheduler.volumes.folders import AppFolders, Pending, sync_path
+from scheduler.volumes.layer_data import Layer
 from scheduler.volumes.seen_files import Written
 from scheduler.volumes.tools.model import FirstMount, Job, SeenFolder
 from scheduler.volumes.tools.tools import VolumeTools
@@ -79,6 +81,17 @@ def other_mounts(plan: ReplicaPlan) -> list[str]:
     assert plan.container is not None
     pairs = (*plan.container.tmpfs, *plan.container.files, *plan.container.secret_files)
     return [*(path for path, _ in pairs), *(folder.path for folder in plan.folders)]
+
+
+async def describe_layer(
+    plan: ReplicaPlan, work: Path, host: ContainerHost, image: LocalImage, ignored: Collection[str] = ()
+) -> str:
+    """Return a container's `Layer` as an argument for a child process, which does not look at the ignored paths."""
+    assert plan.container is not None
+    roots = await trio.to_thread.run_sync(layer_folders, host.storage, image.image_id)
+    workdir = posixpath.normpath(plan.container.workdir or image.config.workdir or "/").strip("/")
+    mounted = [*other_mounts(plan), *(each.path for each in mounts_of(plan)), *ignored]
+    return json.dumps(Layer(str(work), [str(each) for each in roots], workdir, [each.strip("/") for each in mounted]))
 
 
 class Contents:
@@ -195,6 +208,19 @@ class Contents:
         mounted = json.dumps([*other_mounts(plan), *(each.path for each in mounts_of(plan))])
         what = f"cannot {'read' if task == 'look' else 'delete'} the files of {plan.replica_id} in {seen.path}"
         return await host.run_module(what, seen_files.__name__, task, seen.path, mounted, *map(str, roots))
+
+    async def link_files(self, task: str, plan: ReplicaPlan, work: Path, content: Path) -> None:
+        """Exchange the linked files with a container that does not run; see `linked_files.main` for the tasks."""
+        host = await self._host()
+        layer = await describe_layer(plan, work, host, await self._image(plan))
+        root_id = 0 if os.geteuid() else host.root_id
+        what = f"cannot keep the files that {plan.app} has beside those of its image"
+        await host.run_module(what, linked_files.__name__, task, str(content), str(work), layer, str(root_id))
+
+    async def collect_linked(self, work: Path, content: Path, *, has_ended: bool) -> None:
+        """Bring the volume of a container's linked files up to date."""
+        task, what = "ended" if has_ended else "running", f"cannot copy the container's files into {content.name}"
+        await (await self._host()).run_module(what, linked_files.__name__, task, str(content), str(work))
 
     async def choose_copy(
         self, place: Place, plan: ReplicaPlan, path: str, shipped: Path, *, is_mounted: bool

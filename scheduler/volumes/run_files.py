@@ -29,10 +29,12 @@ class VolumeRun:
     app: str = ""  # its own app, if that only mounts the volumes
     merged: list[str] = field(default_factory=list)  # those of the paths that have a `writes` volume
     excluded: list[str] = field(default_factory=list)  # the paths that such a volume leaves out
+    linked: str = ""  # the folder of a container replica's linked files; see `scheduler.volumes.linked_files`
 
     def stored(self) -> dict[str, object]:
-        """Return the fields for its file. The previous release can read those of a run without a `writes` volume."""
-        return {name: value for name, value in asdict(self).items() if value or name not in ("merged", "excluded")}
+        """Return the fields for its file. The previous release can read those of a run that needs no newer one."""
+        newer = ("merged", "excluded", "linked")
+        return {name: value for name, value in asdict(self).items() if value or name not in newer}
 
 
 def with_mixed_folders(plan: ReplicaPlan, replica: Path, new: Container[str]) -> ReplicaPlan:

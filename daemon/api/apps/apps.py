@@ -159,6 +159,8 @@ async def scale_app(call: Call) -> Scaled:
         await check_replicas_may_end(call.services, call.path("name"))
     if wanted["replicas"] > 1:
         await call.services.volumes.written.keep_if_possible(call.path("name"))
+    elif not wanted["replicas"]:
+        await call.services.volumes.written.before_stop(call.path("name"))
     deadline = change_deadline(call.services)
     await call.services.scheduler.scale(call.path("name"), wanted["replicas"], deadline=deadline)
     scaled: Scaled = {"name": call.path("name"), "replicas": wanted["replicas"]}

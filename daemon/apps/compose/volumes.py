@@ -19,6 +19,7 @@ from daemon.apps.compose.problems import Report
 from daemon.apps.compose.project import BIND_KINDS, Mount, MountKind, Project, Service
 from daemon.apps.compose.settings import Settings
 from daemon.apps.compose.shared import SharedMounts, Use
+from scheduler.manifest.image_volumes import is_for_found_data
 from scheduler.manifest.manifest import Manifest
 
 _NAMED = (MountKind.NAMED, MountKind.EXTERNAL)
@@ -107,6 +108,8 @@ class VolumePlan:
     def note_unused(self, manifests: list[Manifest]) -> None:
         """Name the project's volumes that none of these manifests mounts."""
         used = {volume for manifest in manifests for volume in mounted(manifest).values()}
+        for app, deployed in self._facts.apps.items():  # a service's next release inherits these
+            used.update((app, each.name) for each in deployed.volumes if is_for_found_data(each))
         for app in self._project.inactive_apps & self._facts.apps.keys():
             used.update(mounted(self._facts.apps[app]).values())
         for app, names in sorted(self._existing.items()):

@@ -1,13 +1,15 @@
 """Starts the new volumes of a container app with the files that its container on this node has at their paths.
 
 As for a process app, the volumes are added to the release that runs, and its replica creates them when it starts again.
-They then tie the app to this node, and stay in use if the next release fails.
+They then tie the app to this node, and stay in use if the next release fails. Data that the node finds in a container's
+layer gets volumes in the same way.
 """
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -23,13 +25,19 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaRemark
 from mesh.errors import ConflictError, FailedError, FreecloudError
+from scheduler.agent.container_launch import find_image
+from scheduler.agent.file_kinds import is_database
 from scheduler.agent.replica import Replica
 from scheduler.agent.runner import Runner
 from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.image_volumes import with_carried
-from scheduler.manifest.manifest import decode_manifest, encode_manifest
+from scheduler.manifest.manifest import CONTAINER_VOLUMES_MAX, VolumeSpec, decode_manifest, encode_manifest
 from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.volumes import layer_data
 from scheduler.volumes.attachments import Attachments
+from scheduler.volumes.choice import free_name
+from scheduler.volumes.contents import describe_layer
+from scheduler.volumes.layer_data import LINKED_PATH, Finding
 from scheduler.volumes.seen_files import Written
 
 STOP_S = 600.0
@@ -39,11 +47,11 @@ STOP_S = 600.0
 class LayerKeeper:
     """Looks at the writable layers of this node's containers, and turns their folders into volumes."""
 
-    def __init__(self, core: NodeCore, runner: Runner, attachments: Attachments) -> None:
+    def __init__(self, core: NodeCore, runner: Runner, attachments: Callable[[], Attachments]) -> None:
         self._core = core
         self._runner = runner
         self._attachments = attachments
-        self._keeper = Keeper(core, runner, lambda: attachments)
+        self._keeper = Keeper(core, runner, attachments)
         self._locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def look(self, app: str, paths: Sequence[str]) -> LayerFiles:
@@ -52,12 +60,58 @@ class LayerKeeper:
         async with self._locks[app], self._layers(app) as layers:
             for plan, work in layers:
                 for path in paths:
-                    _, written = await self._attachments.written_at(plan, work, path)
+                    _, written = await self._attachments().written_at(plan, work, path)
                     if written is not Written.NOTHING:
                         changed.add(path)
                     if written is Written.DATA:
                         with_data.add(path)
         return LayerFiles(len(layers), tuple(sorted(changed)), tuple(sorted(with_data)))
+
+    async def unkept(self, replica: Replica, ignored: Sequence[str]) -> tuple[list[str], int]:
+        """Return the first of the data files that a container has outside its volumes, and their number."""
+        found = await self._find(replica, ignored)
+        names, count = found.in_folders, found.in_folders_count
+        if not _links_files(replica.plan):
+            names, count = [*found.linked, *names], count + found.linked_count
+        return [f"/{name}" for name in names], count
+
+    async def keep(self, replica: Replica, ignored: Sequence[str] = ()) -> list[str]:
+        """Give volumes to the data in the layer of an app's only container, and describe those that are new.
+
+        Raises:
+            FreecloudError: See `carry`.
+        """
+        app = replica.plan.app
+        async with self._locks[app]:
+            if replica.has_files and replica.plan.volumes != self._runner.context.current_plan(replica.plan).volumes:
+                await self._keeper.attach(replica)  # completes an earlier call that was cut short
+            found = await self._find(replica, ignored)
+            paths = [f"/{folder}" for folder in found.folders]
+            if found.linked and not _links_files(replica.plan):
+                paths.append(LINKED_PATH)
+            if paths:
+                request = KeepLayer(app, wanted=self._new_volumes(replica.plan, paths))
+                return await self._carry(request, lambda mount: _describe_found(mount, found))
+            if any(map(is_database, found.linked)):  # a one-off command must open the same file as the replica
+                await self._keeper.restart(replica)
+            return []
+
+    async def _find(self, replica: Replica, ignored: Sequence[str]) -> Finding:
+        plan = replica.plan
+        if not replica.has_files or replica.report.remark is ReplicaRemark.COMPLETED:
+            return Finding([], [], 0, [], 0)
+        prepared = await find_image(plan, self._runner.context)
+        layer = await describe_layer(plan, replica.folder.work, prepared.host, prepared.image, ignored)
+        what = f"cannot read the files of {plan.replica_id}"
+        return Finding(*json.loads(await prepared.host.run_module(what, layer_data.__name__, layer)))
+
+    def _new_volumes(self, plan: ReplicaPlan, paths: Sequence[str]) -> tuple[VolumeSpec, ...]:
+        if len(plan.volumes) + len(paths) > CONTAINER_VOLUMES_MAX:
+            why = f"an app has at most {CONTAINER_VOLUMES_MAX} volumes"
+            raise FailedError(f"cannot keep the files of {plan.app} in {paths[0]}", why=why)
+        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        names = [] if record is None else [each.name for each in record.volumes]
+        return tuple(VolumeSpec(free_name(path, names), path) for path in paths)
 
     async def carry(self, request: KeepLayer) -> None:
         """Create the requested volumes from the app's only container. If that fails, the app goes on without them.
@@ -66,24 +120,29 @@ class LayerKeeper:
             ConflictError: The app's replicas have changed since the caller looked.
             FailedError: The volumes cannot be on this node, or the files cannot be copied.
         """
+        async with self._locks[request.app]:
+            await self._carry(request, lambda mount: describe(request.app, mount))
+
+    async def _carry(self, request: KeepLayer, explain: Callable[[SharedMount], str]) -> list[str]:
         app, mounts = request.app, mounts_in(request)
-        async with self._locks[app]:
-            await self._keeper.claim_home(mounts[0].app, [each.path for each in mounts])
-            async with self._layers(app) as layers:
-                plan, _ = _only(app, layers)
-            state = self._core.ledger.state
-            numbers = {plan.release, state.apps[app].current} if app in state.apps else set()
-            releases = [state.releases[app, number] for number in sorted(numbers, reverse=True)]
-            await self._amend(releases, request)
-            try:
-                await self._create(plan)
-            except FreecloudError:
-                await self._take_back(plan, releases, request)
-                raise
-            if self._created(request) != request:
-                raise _changed(app)
-            for mount in mounts:
-                self._core.events.add("volume.added", describe(app, mount))
+        await self._keeper.claim_home(mounts[0].app, [each.path for each in mounts])
+        async with self._layers(app) as layers:
+            plan, _ = _only(app, layers)
+        state = self._core.ledger.state
+        numbers = {plan.release, state.apps[app].current} if app in state.apps else set()
+        releases = [state.releases[app, number] for number in sorted(numbers, reverse=True)]
+        await self._amend(releases, request)
+        try:
+            await self._create(plan)
+        except FreecloudError:
+            await self._take_back(plan, releases, request)
+            raise
+        if self._created(request) != request:
+            raise _changed(app)
+        sentences = [explain(mount) for mount in mounts]
+        for sentence in sentences:
+            self._core.events.add("volume.added", sentence)
+        return sentences
 
     @asynccontextmanager
     async def _layers(self, app: str) -> AsyncIterator[list[tuple[ReplicaPlan, Path]]]:
@@ -120,7 +179,7 @@ class LayerKeeper:
                 raise _changed(plan.app)
             manifest = decode_manifest(self._core.ledger.state.releases[plan.app, plan.release].manifest)
             amended = replace(plan, volumes=manifest.volumes, container=manifest.container)
-            await self._attachments.take_over(amended, work)
+            await self._attachments().take_over(amended, work)
 
     async def _amend(self, releases: Sequence[Release], added: KeepLayer) -> None:
         """Store these releases as they were, with these volumes added."""
@@ -139,7 +198,7 @@ class LayerKeeper:
 
     async def _take_back(self, plan: ReplicaPlan, releases: Sequence[Release], request: KeepLayer) -> None:
         """Remove the volumes that could not be created from the releases, so that the container runs again."""
-        async with self._attachments.locks[mounts_in(request)[0].app]:
+        async with self._attachments().locks[mounts_in(request)[0].app]:
             await self._core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
             await self._amend(releases, self._created(request))
             if (replica := self._restartable(plan)) is not None and replica.run_facts is None:
@@ -160,6 +219,17 @@ def mounts_in(request: KeepLayer) -> list[SharedMount]:
 
 def describe(app: str, mount: SharedMount) -> str:
     return f"the volume {mount.app}/{mount.volume} starts with the files that {app} has at {mount.path}"
+
+
+def _describe_found(mount: SharedMount, found: Finding) -> str:
+    place = f"data in {mount.path}"
+    if mount.path == LINKED_PATH:
+        place = f"data beside the files of its image, such as {ascii('/' + found.linked[0][:200])[1:-1]}"
+    return f"{mount.app} has written {place}, which is now kept in the volume {mount.app}/{mount.volume}"
+
+
+def _links_files(plan: ReplicaPlan) -> bool:
+    return any(each.path == LINKED_PATH for each in plan.volumes)
 
 
 def _only(app: str, layers: Sequence[tuple[ReplicaPlan, Path]]) -> tuple[ReplicaPlan, Path]:

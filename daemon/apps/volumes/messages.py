@@ -55,6 +55,7 @@ class KeepFiles:
     replica_id: str
     may_keep: bool  # give the data a volume, instead of naming it
     wanted: tuple[VolumeSpec, ...] = ()  # the new volumes of the app's next release
+    ignored: tuple[str, ...] = ()  # the paths at which a container's next release mounts something
 
 
 @FILE_MESSAGES.message("volumes.kept-files", level=31)

@@ -41,7 +41,6 @@ from scheduler.runtimes.runtime import Launch
 from storage.objects.service import Files
 
 if TYPE_CHECKING:
-    from daemon.apps.volumes.layer_keeper import LayerKeeper
     from daemon.apps.volumes.node import VolumeNode
 
 EXPORT_S = 24 * 3600.0
@@ -60,7 +59,6 @@ class VolumeService:
         self._images = images
         self._loaded: VolumeNode | None = None
         self.written = WrittenData(core, runner, lambda: self._node.context.attachments, server)
-        self._layer_keeper: LayerKeeper | None = None
         server.register(KEEP_LAYER, self._serve_layer)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
@@ -166,14 +164,10 @@ class VolumeService:
 
     async def _serve_layer(self, caller: Caller, request: KeepLayer) -> AsyncIterator[LayerFiles]:
         yield LayerFiles()
-        if self._layer_keeper is None:
-            from daemon.apps.volumes.layer_keeper import LayerKeeper
-
-            self._layer_keeper = LayerKeeper(self._core, self._runner, self._node.context.attachments)
         if request.wanted or request.mounts:
-            await self._layer_keeper.carry(request)
+            await self.written.layer_keeper.carry(request)
         else:
-            yield await self._layer_keeper.look(request.app, request.paths)
+            yield await self.written.layer_keeper.look(request.app, request.paths)
 
     async def _serve_snapshot(self, caller: Caller, request: TakeSnapshot) -> AsyncIterator[SnapshotTaken]:
         if request.reason not in (Reason.MANUAL.value, Reason.DEPLOY.value, Reason.BACKUP.value):

@@ -1,4 +1,4 @@
-"""Looks for data that no volume keeps in the folders of process apps: on request, at a replica's end, and regularly."""
+"""Looks for data that no volume keeps in the folders of replicas: on request, at a replica's end, and regularly."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from gossip.record import ReplicaHealth
-from mesh.errors import FailedError, FreecloudError, OutcomeUnknown, UnavailableError, UpgradeNeeded
+from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError, UpgradeNeeded
 from mesh.faults import Isolation
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.agent.replica_files import ReplicaFolder
@@ -25,6 +25,7 @@ from scheduler.runtimes.messages import ReplicaPlan
 
 if TYPE_CHECKING:
     from daemon.apps.volumes.keeper import Keeper
+    from daemon.apps.volumes.layer_keeper import LayerKeeper
     from scheduler.agent.replica import Replica
     from scheduler.volumes.attachments import Attachments
 
@@ -48,6 +49,7 @@ class WrittenData:
         self._runner = runner
         self._attachments = attachments
         self._loaded: Keeper | None = None
+        self._layer_keeper: LayerKeeper | None = None
         self._failures: dict[str, str] = {}  # the last one of the regular look, by replica
         server.register(KEEP_FILES, self._serve)
 
@@ -59,18 +61,31 @@ class WrittenData:
             self._loaded = Keeper(self._core, self._runner, self._attachments)
         return self._loaded
 
-    def replicas_of(self, app: str) -> list[Assignment]:
-        """Return an app's process replicas on the trusted nodes that are up, the oldest first."""
+    @property
+    def layer_keeper(self) -> LayerKeeper:
+        if self._layer_keeper is None:
+            from daemon.apps.volumes.layer_keeper import LayerKeeper
+
+            self._layer_keeper = LayerKeeper(self._core, self._runner, self._attachments)
+        return self._layer_keeper
+
+    def replicas_of(self, app: str, *, containers: bool = False) -> list[Assignment]:
+        """Return an app's process replicas, or else its containers, on trusted nodes that are up, the oldest first."""
         state, found = self._core.ledger.state, []
         for assignment in state.assignments.values():
             release = state.releases.get((app, assignment.release))
-            if assignment.app != app or release is None or not _is_process(decode_manifest(release.manifest)):
+            if assignment.app != app or release is None:
+                continue
+            manifest = decode_manifest(release.manifest)
+            if not (manifest.container is not None if containers else _is_process(manifest)):
                 continue
             if state.members[assignment.node].trusted and observed(self._core, assignment.node).state == "alive":
                 found.append(assignment)
         return sorted(found, key=lambda each: each.index)
 
-    async def ask(self, replica: Assignment, *, may_keep: bool, wanted: Sequence[VolumeSpec] = ()) -> KeptFiles:
+    async def ask(
+        self, replica: Assignment, *, may_keep: bool, wanted: Sequence[VolumeSpec] = (), ignored: Sequence[str] = ()
+    ) -> KeptFiles:
         """Have a replica's node look at its folder, and give its data a volume if it may.
 
         Raises:
@@ -78,7 +93,7 @@ class WrittenData:
             UpgradeNeeded: The mesh still has a node of the previous release.
             FailedError: The data cannot be kept.
         """
-        request, result = KeepFiles(replica.replica_id, may_keep, tuple(wanted)), KeptFiles()
+        request, result = KeepFiles(replica.replica_id, may_keep, tuple(wanted), tuple(ignored)), KeptFiles()
         with trio.move_on_after(ANSWER_S) as silence:
             call = self._core.peers.stream(replica.node, KEEP_FILES, request, deadline=deadline_in(KEEP_S))
             try:
@@ -95,13 +110,18 @@ class WrittenData:
 
     async def keep_if_possible(self, app: str) -> None:
         """Give the data of an app with one replica a volume. If that fails, the replica's end tries again."""
-        if self._may_keep(app) and (replicas := self.replicas_of(app)):
+        if self._may_keep(app) and (replicas := self.replicas_of(app) or self.replicas_of(app, containers=True)):
             try:
                 await self.ask(replicas[0], may_keep=True)
             except UpgradeNeeded:
                 return
             except FreecloudError as error:
                 self._core.events.add("volume.failed", f"cannot keep the files that {app} has written: {error}")
+
+    async def before_stop(self, app: str) -> None:
+        """Give volumes to a container's data. A process app gets them when its replica has ended."""
+        if self.replicas_of(app, containers=True):
+            await self.keep_if_possible(app)
 
     async def keep_all(self, apps: Iterable[str]) -> None:
         """Call `keep_if_possible` for several apps, a few at a time."""
@@ -159,15 +179,18 @@ class WrittenData:
     async def _look_at(self, replica: Replica) -> bool:
         replica_id = replica.plan.replica_id
         try:
-            added = await self._keeper.keep(replica, ())
-        except (FailedError, UnavailableError, OSError) as error:
+            if replica.plan.container is None:
+                has_added = bool(await self._keeper.keep(replica, ()))
+            else:
+                has_added = bool(await self.layer_keeper.keep(replica))
+        except (ConflictError, FailedError, UnavailableError, OSError) as error:
             text = f"cannot keep the files that {replica.plan.app} has written: {error}"
             if self._failures.get(replica_id) != text:
                 self._failures[replica_id] = text
                 self._core.events.add("volume.failed", text)
             return False
         self._failures.pop(replica_id, None)
-        return bool(added)
+        return has_added
 
     def warnings(self) -> list[str]:
         """Return why the regular look could not give a volume to the data of this node's replicas."""
@@ -182,6 +205,7 @@ class WrittenData:
 
     def _may_keep(self, app: str) -> bool:
         from scheduler.manifest.found_volumes import volume_obstacle
+        from scheduler.manifest.image_volumes import gives_up_files, own_volume_obstacle
 
         state = self._core.ledger.state
         if (known := state.apps.get(app)) is None:
@@ -189,6 +213,8 @@ class WrittenData:
         manifest = decode_manifest(state.releases[app, known.current].manifest)
         if manifest.installation is not None:  # a catalog entry states its volumes, and other files may hold secrets
             return False
+        if manifest.container is not None:
+            return not gives_up_files(manifest) and not own_volume_obstacle(manifest, known.replicas)
         return _is_process(manifest) and not manifest.discards_files and not volume_obstacle(manifest, known.replicas)
 
     async def _serve(self, caller: Caller, request: KeepFiles) -> AsyncIterator[KeptFiles]:
@@ -228,6 +254,11 @@ class WrittenData:
         replica = self._runner.replica(request.replica_id)
         if replica is None or replica.retiring:
             return None
+        if replica.plan.container is not None:
+            if request.may_keep:
+                return KeptFiles(added=tuple(await self.layer_keeper.keep(replica, request.ignored)))
+            names, count = await self.layer_keeper.unkept(replica, request.ignored)
+            return replace(_listed(names), count=count)
         if not request.may_keep:
             return _listed((await written_files(replica.plan, self._runner.context, replica.folder)).data)
         added = await self._keeper.keep(replica, request.wanted)

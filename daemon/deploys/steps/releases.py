@@ -21,7 +21,7 @@ from daemon.deploys.steps.resources import lock_packages, open_resources, revoke
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.snapshots import needs_snapshot, snapshot_before_release
-from daemon.deploys.steps.written_data import keep_written_data
+from daemon.deploys.steps.written_data import keep_layer_data, keep_written_data
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -87,7 +87,7 @@ async def release_one_app(
 ) -> None:
     """Do the work of `create_release` for the draft's own app."""
     name = draft.manifest.name
-    draft = await _keep_written_data(services, draft, make_draft, emit)
+    draft = await _keep_written_data(services, caller, draft, make_draft, emit)
     notices, images = volume_notices(services, draft), None
     await reclaim_secrets(services, name)
     for attempt in range(ATTEMPTS):
@@ -135,13 +135,20 @@ async def release_one_app(
 
 
 async def _keep_written_data(
-    services: AppComponents, draft: Draft, make_draft: Callable[[], Awaitable[Draft]], emit: Emit[DeployLine]
+    services: AppComponents,
+    caller: Caller,
+    draft: Draft,
+    make_draft: Callable[[], Awaitable[Draft]],
+    emit: Emit[DeployLine],
 ) -> Draft:
     """Give volumes to what the running release has written, and return a draft that has them too."""
     if draft.base is None:
         return draft
     name = draft.manifest.name
-    if notices := await keep_written_data(services, name, draft.manifest):
+    notices = await keep_written_data(services, name, draft.manifest)
+    if draft.manifest.container is None:  # otherwise this waits for the image, which may declare volumes
+        notices += await keep_layer_data(services, name, draft.manifest, may_detach=caller.may_detach_data)
+    if notices:
         await emit(deploy_line(name, None, "keeping the files that the app has written", output=notices))
     is_amended = services.ledger.state.releases.get((name, draft.base.number)) != draft.base
     return await make_draft() if is_amended else draft
@@ -159,11 +166,11 @@ async def _with_images(
     from daemon.deploys.steps.container_data import keep_container_data
 
     draft = await images.complete(draft)
-    base = draft.base
+    base, name = draft.base, draft.manifest.name
     if warnings := await keep_container_data(services, caller, draft.manifest, base, emit):
-        await emit(
-            deploy_line(draft.manifest.name, None, "checking the files that the app has written", output=warnings)
-        )
+        await emit(deploy_line(name, None, "checking the files that the app has written", output=warnings))
+    if notices := await keep_layer_data(services, name, draft.manifest, may_detach=caller.may_detach_data):
+        await emit(deploy_line(name, None, "keeping the files that the app has written", output=notices))
     if base is not None and services.ledger.state.releases.get((base.app, base.number)) != base:
         return await images.complete(await make_draft())
     return draft

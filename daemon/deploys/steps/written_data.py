@@ -9,10 +9,12 @@ from daemon.apps.volumes.messages import KeptFiles
 from daemon.apps.volumes.written_data import NAME_CHARACTERS_MAX, NAMES_MAX
 from daemon.cluster.remote_errors import by_name
 from daemon.deploys.components import AppComponents
+from daemon.deploys.steps.consent import DETACHES_DATA
 from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError, UnavailableError, UpgradeNeeded
 from mesh.levels import GATE
 from mesh.names import NodeId
 from scheduler.manifest.found_volumes import volume_obstacle
+from scheduler.manifest.image_volumes import gives_up_files, mounted_paths, own_volume_obstacle
 from scheduler.manifest.manifest import Manifest, VolumeSpec
 from scheduler.planning.scaling import replicas_at_first
 
@@ -36,8 +38,10 @@ async def keep_written_data(
     """
     known = services.ledger.state.apps.get(app)
     replicas = [each for each in services.volumes.written.replicas_of(app) if node in (None, each.node)]
-    if known is None or not replicas:
+    if known is None:
         return []
+    if not replicas:
+        return await keep_layer_data(services, app, node=node) if successor is None else []
     current = services.scheduler.manifest_of(app)
     manifest = successor or current
     if manifest.discards_files:
@@ -59,6 +63,47 @@ async def keep_written_data(
             notices.append(
                 f"replica {replica.replica_id} has also written {_names(found)}; see `freecloud volumes list`"
             )
+    return notices
+
+
+async def keep_layer_data(
+    services: AppComponents,
+    app: str,
+    successor: Manifest | None = None,
+    *,
+    node: NodeId | None = None,
+    may_detach: bool = False,
+) -> list[str]:
+    """Do the work of `keep_written_data` for an app's containers. The successor's own volumes have been seen to.
+
+    Args:
+        may_detach: The owner has agreed to leave behind what cannot get a volume.
+    """
+    everywhere = services.volumes.written.replicas_of(app, containers=True)
+    replicas = [each for each in everywhere if node in (None, each.node)]
+    if not replicas or not GATE.allows(KEEPING_LEVEL):
+        return []
+    current = services.scheduler.manifest_of(app)
+    manifest, ignored = successor or current, list[str]()
+    if manifest.discards_files or manifest.installation is not None:  # a catalog entry states its volumes
+        return []
+    if manifest.container is None:
+        obstacle = "a process app cannot start with a container's files"
+    elif gives_up_files(manifest):
+        return []
+    else:
+        known, ignored = services.ledger.state.apps[app], mounted_paths(manifest)
+        count = known.replicas if successor is None else replicas_at_first(known, successor, current)
+        obstacle = own_volume_obstacle(manifest, max(count, len(everywhere))) or own_volume_obstacle(current, 1)
+    notices = list[str]()
+    if not obstacle:
+        notices += (await _ask(services, replicas[0], notices, (), ignored)).added
+    elif not may_detach and not current.discards_files:
+        for replica in replicas:
+            if (found := await _ask(services, replica, notices, None, ignored)).count:
+                if successor is None:  # a rollback or a drain has no option for consent
+                    raise _refusal(app, replica, found, obstacle)
+                raise _detaching(replica, found, obstacle)
     return notices
 
 
@@ -102,11 +147,16 @@ def _new_volumes(manifest: Manifest, current: Manifest) -> list[VolumeSpec]:
 
 
 async def _ask(
-    services: AppComponents, replica: Assignment, notices: list[str], wanted: Sequence[VolumeSpec] | None
+    services: AppComponents,
+    replica: Assignment,
+    notices: list[str],
+    wanted: Sequence[VolumeSpec] | None,
+    ignored: Sequence[str] = (),
 ) -> KeptFiles:
     """Ask about one replica, and only look if `wanted` is None. A silent node keeps the files when the replica ends."""
     try:
-        return await services.volumes.written.ask(replica, may_keep=wanted is not None, wanted=wanted or ())
+        may_keep = wanted is not None
+        return await services.volumes.written.ask(replica, may_keep=may_keep, wanted=wanted or (), ignored=ignored)
     except UnavailableError as error:
         notices.append(_unchecked(services, replica, error))
         return KeptFiles()
@@ -132,6 +182,15 @@ def _refusal(app: str, replica: Assignment, found: KeptFiles, obstacle: str) -> 
             f"if the files may go, set `volumes: {{}}` in app.yaml or with `freecloud apps set {app} 'volumes={{}}'`"
         ),
         code="app.local-data",
+    )
+
+
+def _detaching(replica: Assignment, found: KeptFiles, obstacle: str) -> RefusedError:
+    return RefusedError(
+        "the release would leave data behind",
+        why=f"{_has_written(replica, found)}; {obstacle}",
+        hint="give the files a volume, or consent with --detach-data (API: detach_data) or `volumes: {}`",
+        code=DETACHES_DATA,
     )
 
 

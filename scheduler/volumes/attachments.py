@@ -231,7 +231,7 @@ class Attachments:
             if seen is not None and written is not Written.NOTHING:
                 await self._contents.carry(place, seen)
             else:
-                await self._contents.link_files("fill", plan, work, place.content)
+                await self._contents.link_files("fill", plan, work, place.content, {})
         except BaseException:
             with trio.CancelScope(shield=True):
                 await self._contents.delete(place)
@@ -343,7 +343,7 @@ class Attachments:
         name = next((spec.name for spec in plan.volumes if spec.path == LINKED_PATH), None)
         if name is None or request.work is None or request.role == "exec":
             return ""
-        await self._contents.link_files(request.role, plan, request.work, contents[name])
+        await self._contents.link_files(request.role, plan, request.work, contents[name], contents)
         return str(contents[name]) if request.role == "replica" else ""
 
     async def _collect_linked(self, run: VolumeRun, *, has_ended: bool) -> None:

@@ -209,13 +209,21 @@ class Contents:
         what = f"cannot {'read' if task == 'look' else 'delete'} the files of {plan.replica_id} in {seen.path}"
         return await host.run_module(what, seen_files.__name__, task, seen.path, mounted, *map(str, roots))
 
-    async def link_files(self, task: str, plan: ReplicaPlan, work: Path, content: Path) -> None:
-        """Exchange the linked files with a container that does not run; see `linked_files.main` for the tasks."""
+    async def link_files(
+        self, task: str, plan: ReplicaPlan, work: Path, content: Path, volumes: Mapping[str, Path]
+    ) -> None:
+        """Exchange the linked files with a container that does not run; see `linked_files.main` for the tasks.
+
+        Args:
+            volumes: The folders of the container's volumes, by name.
+        """
+        mounts = [each for each in mounts_of(plan) if each.volume in volumes and not each.read_only]
+        others = json.dumps({each.path.strip("/"): str(volumes[each.volume]) for each in mounts})
         host = await self._host()
         layer = await describe_layer(plan, work, host, await self._image(plan))
         root_id = 0 if os.geteuid() else host.root_id
         what = f"cannot keep the files that {plan.app} has beside those of its image"
-        await host.run_module(what, linked_files.__name__, task, str(content), str(work), layer, str(root_id))
+        await host.run_module(what, linked_files.__name__, task, str(content), str(work), layer, str(root_id), others)
 
     async def collect_linked(self, work: Path, content: Path, *, has_ended: bool) -> None:
         """Bring the volume of a container's linked files up to date."""

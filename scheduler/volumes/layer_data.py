@@ -94,6 +94,14 @@ def shipped(layer: Layer, path: str) -> tuple[Path, os.stat_result] | None:
     return None
 
 
+def is_linked(root: Path, path: str, entry: tree.Entry) -> bool:
+    """Return whether an entry of a layer stands for the linked file of its path."""
+    if stat.S_ISLNK(entry.mode):
+        with app_tree.UnlessGone(), app_tree.entry(root, path) as place:
+            return str(place.readlink()) == link_target(path)
+    return False
+
+
 def links_in(layer: Layer) -> Iterator[tuple[str, str]]:
     """Yield each link into the volume for linked files, and the path of its target in that volume."""
     for path, entry in tree.walk(str(layer.upper)):
@@ -157,10 +165,15 @@ def _is_database(layer: Layer, path: str, entry: tree.Entry) -> bool:
 
 def _is_unchanged(layer: Layer, path: str) -> bool:
     """Return whether a file equals the image's. Merely opening it for writing, or `chown`, copies it to the layer."""
-    original, log = shipped(layer, path), status_in(layer.upper, f"{path}-wal")
+    return equals_shipped(layer, path, layer.upper, path)
+
+
+def equals_shipped(layer: Layer, path: str, root: Path, copy: str) -> bool:
+    """Return whether a file below `root` has the content that the image has at a path, and no write-ahead log."""
+    original, log = shipped(layer, path), status_in(root, f"{copy}-wal")
     if original is None or not stat.S_ISREG(original[1].st_mode) or (log is not None and log.st_size):
         return False
-    with app_tree.UnlessGone(), app_tree.entry(layer.upper, path) as place:
+    with app_tree.UnlessGone(), app_tree.entry(root, copy) as place:
         descriptor = os.open(place, os.O_PATH | os.O_NOFOLLOW)
         try:
             filecmp.clear_cache()

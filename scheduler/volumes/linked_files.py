@@ -12,13 +12,22 @@ import json
 import os
 import shutil
 import stat
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from scheduler.agent import app_tree
 from scheduler.agent.file_kinds import JOURNALS, database_of
-from scheduler.volumes.layer_data import Layer, find, is_below, link_target, links_in, shipped, status_in
+from scheduler.volumes.layer_data import (
+    Layer,
+    equals_shipped,
+    find,
+    is_below,
+    link_target,
+    links_in,
+    shipped,
+    status_in,
+)
 from scheduler.volumes.tools.worker import tree
 from scheduler.volumes.tools.worker.settling import sync_file_system
 
@@ -33,8 +42,7 @@ def link(layer: Layer, volume: Path, root_id: int) -> None:
     if not layer.upper.exists():
         layer.upper.mkdir()
         tree.set_ownership(str(layer.upper), (root_id, root_id, 0o755))
-    stored = [path for path, entry in tree.walk(str(volume)) if entry.is_file and not path.endswith(UNFINISHED)]
-    paths = {path for path in stored if database_of(path) == path and not is_below(path, layer.mounted)}
+    paths = {path for path in _stored(volume) if not is_below(path, layer.mounted)}
     present = {path for path, target in links_in(layer) if path == target}
     for path in present - paths:
         _remove(layer.upper, path)
@@ -70,6 +78,47 @@ def collect(layer: Layer, volume: Path, known: Collection[str], *, has_ended: bo
         for suffix in JOURNALS:
             _remove(layer.upper, path + suffix)
     return written
+
+
+def hand_over(layer: Layer, volume: Path, others: Mapping[str, str]) -> None:
+    """Move the files at whose paths the container now has another volume into that, unless it has its own.
+
+    Args:
+        others: The folders of those volumes, by their paths in the container.
+    """
+    for path in _stored(volume):
+        top = max((each for each in others if is_below(path, [each])), key=len, default=path)
+        if top == path:
+            continue
+        other, inner = Path(others[top]), app_tree.relative(path, top)
+        if not _is_free(layer, path, other, inner):
+            continue
+        for folder in map(str, reversed(PurePosixPath(inner).parents[:-1])):
+            if status_in(other, folder) is None and (status := status_in(volume, f"{top}/{folder}")) is not None:
+                _make_folder(other, folder, status)
+        suffixes = [suffix for suffix in (*JOURNALS, "") if _is_file(volume, path + suffix)]
+        for suffix in suffixes:
+            with app_tree.entry(volume, path + suffix) as source, app_tree.entry(other, inner + suffix) as place:
+                _replace(source, place, may_link=True)
+        sync_file_system(str(other))
+        for suffix in reversed(suffixes):
+            _remove(volume, path + suffix)
+
+
+def _is_free(layer: Layer, path: str, other: Path, inner: str) -> bool:
+    """Return whether a volume has nothing at a path, or only the link or the image's file that it started with."""
+    if (status := status_in(other, inner)) is None:
+        return True
+    with app_tree.entry(other, inner) as place:
+        if stat.S_ISLNK(status.st_mode):
+            return str(place.readlink()) == link_target(path)
+    return equals_shipped(layer, path, other, inner)
+
+
+def _stored(volume: Path) -> list[str]:
+    """Return the volume's files, apart from journals."""
+    files = [path for path, entry in tree.walk(str(volume)) if entry.is_file and not path.endswith(UNFINISHED)]
+    return [path for path in files if database_of(path) == path]
 
 
 def _fill_renamed_links(layer: Layer, volume: Path) -> list[str]:
@@ -189,7 +238,7 @@ def _collect_run(work: Path, volume: Path, *, has_ended: bool) -> None:
         _write_record(layer, written.union(known))
 
 
-def main(task: str, volume: str, work: str, described: str = "", root_id: str = "0") -> None:
+def main(task: str, volume: str, work: str, described: str = "", root_id: str = "0", others: str = "{}") -> None:
     """Do one of these tasks.
 
     running, ended: Collect the files of a replica's run.
@@ -207,4 +256,5 @@ def main(task: str, volume: str, work: str, described: str = "", root_id: str = 
     if task == "replica":
         _collect_run(Path(work), Path(volume), has_ended=True)
         collect(layer, Path(volume), (), has_ended=True)
+        hand_over(layer, Path(volume), json.loads(others))
     link(layer, Path(volume), int(root_id))

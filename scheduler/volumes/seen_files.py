@@ -13,6 +13,7 @@ from enum import Enum
 from pathlib import Path
 
 from scheduler.agent.kept.layers import RUNTIME_FILES, is_disposable
+from scheduler.volumes.layer_data import is_linked
 from scheduler.volumes.tools.worker import tree
 
 LINKS_MAX = 40
@@ -72,7 +73,7 @@ def look(layer: Path, folder: str, mount_points: Collection[str]) -> Written:
         is_mount_point = (f"/{path}" in mount_points or path in RUNTIME_FILES) and not entry.size
         if entry.is_directory or is_mount_point:
             continue
-        if entry.is_file and not is_disposable(path):
+        if (entry.is_file and not is_disposable(path)) or is_linked(layer, path, entry):
             return Written.DATA
         found = Written.CHANGES
     return found

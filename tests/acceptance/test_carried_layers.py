@@ -85,7 +85,7 @@ def test_a_stopped_app_gets_the_volume_that_its_next_image_declares(mesh, tmp_pa
     run(node, "apps", "stop", "board")
     deployed(node, tmp_path, "board", config=DECLARED)
     run(node, "apps", "start", "board")
-    assert (healthy(node, "board", LIST), list(volumes(node).values())) == (expected, [home])
+    assert (healthy(node, "board", LIST), volumes(node)["data-bd4741"]) == (expected, home)
 
 
 @pytest.mark.nightly

@@ -101,7 +101,7 @@ def test_a_stopped_app_keeps_its_data_and_the_owner_can_give_it_up(mesh, tmp_pat
     run(node, "apps", "start", "board")
     assert healthy(node, "board", READ) == "two row journal picture note\n"
     run(node, "apps", "set", "board", "volumes={}")
-    assert healthy(node, "board", READ) == "two\n"
+    assert healthy(node, "board", "echo $(ls . uploads)") == ".: code config.json public uploads uploads:\n"
 
 
 @pytest.mark.nightly

@@ -125,10 +125,10 @@ def test_the_record_of_starts_is_bounded_and_keeps_the_first(tmp_path):
     assert (len(periods), periods[0][1], periods[-1][1]) == (container_starts.STARTS_MAX, 7, 0)
 
 
-def do(task, layer):
+def do(task, layer, **others):
     """Run a task, and return the volume's files."""
     volume = Path(layer.work).with_name("volume")
-    linked_files.main(task, str(volume), layer.work, json.dumps(layer), str(os.geteuid()))
+    linked_files.main(task, str(volume), layer.work, json.dumps(layer), str(os.geteuid()), json.dumps(others))
     return {str(path.relative_to(volume)): path.read_text() for path in volume.rglob("*") if path.is_file()}
 
 
@@ -174,6 +174,17 @@ def test_a_restore_is_not_undone_by_what_the_run_before_it_has_deleted(layer, tm
     assert do("ended", layer) == {}
     write(tmp_path / "volume", "app/app.db", "restored")
     assert do("replica", layer) == {"app/app.db": "restored"}
+
+
+def test_a_later_volume_takes_the_linked_files_at_its_path_unless_it_has_its_own(layer, tmp_path):
+    for path in ("app/db.json", "app/deep/app.db", "app/deep/app.db-wal", "app/own.txt", "app/linked.txt"):
+        write(tmp_path / "volume", path)
+    write(other := tmp_path / "other", "db.json", "shipped")
+    write(other, "own.txt", "its own")
+    (other / "linked.txt").symlink_to("/freecloud-files/app/linked.txt")
+    assert do("replica", layer._replace(mounted=["app"]), app=str(other)) == {"app/own.txt": "written"}
+    moved = {str(path.relative_to(other)) for path in other.rglob("*.*") if path.read_text() == "written"}
+    assert moved == {"db.json", "deep/app.db", "deep/app.db-wal", "linked.txt"}
 
 
 def test_an_image_whose_folder_has_become_a_link_does_not_start_without_the_data(layer, tmp_path):

@@ -85,11 +85,8 @@ class Keeper:
     async def link_databases(self, replica: Replica) -> None:
         """Restart a replica that has created a SQLite database in a `writes` volume, which makes that a link."""
         if await self._attachments().has_unlinked_database(replica.plan.app):
-            await self.restart(replica)
-
-    async def restart(self, replica: Replica) -> None:
-        await replica.restart_in_place()
-        await self._wait_until_started(replica)
+            await replica.restart_in_place()
+            await self._wait_until_started(replica)
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
         """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""

@@ -93,7 +93,7 @@ class LayerKeeper:
                 request = KeepLayer(app, wanted=self._new_volumes(replica.plan, paths))
                 return await self._carry(request, lambda mount: _describe_found(mount, found))
             if any(map(is_database, found.linked)):  # a one-off command must open the same file as the replica
-                await self._keeper.restart(replica)
+                await replica.restart_in_place()
             return []
 
     async def _find(self, replica: Replica, ignored: Sequence[str]) -> Finding:

@@ -13,6 +13,8 @@ CALLS_MAX = 10
 _MAIN_BLOCK = re.compile(r"""(?m)^if +__name__ *== *["']__main__["'] *:""")
 _CALL = re.compile(r"[ \t]++(?P<call>(?P<function>[\w.]++)\((?:(?:bind=)?(?P<argument>[\w.]++))?\))\s*+(?:#.*)?", re.A)
 _BRANCH = re.compile(r"[ \t]++(if|elif|else|except|match|for|while|def)\b")
+_DEFINED = re.compile(r"(?m)^(?:(\w++) *+[:=]|(?:def|class) (\w++))")
+_IMPORTED = re.compile(r"(?m)^(?:from \S++ )?import (\([^()]*+\)|.*+)")
 _DEFINITION = re.compile(r"(?m)^(?=(?:def|async def|class|if) |@)")
 
 
@@ -22,10 +24,10 @@ def table_calls(project: Project, path: str) -> dict[str, list[str]]:
     lines = "".join(blocks).split("\n")
     first_branch = next((index for index, line in enumerate(lines) if _BRANCH.match(line)), len(lines))
     calls = [(index, found) for index, line in enumerate(lines) if (found := _CALL.fullmatch(line))]
-    chosen = {}
+    defined, chosen = _top_level_names(module), {}
     for index, found in calls[:CALLS_MAX]:
         names = [name.partition(".")[0] for name in (found["function"], found["argument"]) if name]
-        if not all(_defines(module, name) for name in names):
+        if not defined.issuperset(names):
             continue
         function = found["function"].rpartition(".")[2]
         # A function that runs only under a condition may not be repeatable.
@@ -34,9 +36,13 @@ def table_calls(project: Project, path: str) -> dict[str, list[str]]:
     return chosen
 
 
-def _defines(module: str, name: str) -> bool:
-    imports = rf"(from \S+ )?import ([^\n#]*[, ])?{name} *(,|#|\r?$)"
-    return re.search(rf"(?m)^({name} *[:=]|(def|class) {name}\b|{imports})", module) is not None
+def _top_level_names(module: str) -> set[str]:
+    """Return the names that a module assigns, defines or imports outside any block."""
+    names = {assigned or defined for assigned, defined in _DEFINED.findall(module)}
+    for imported in _IMPORTED.findall(re.sub(r"#.*", "", module)):
+        for entry in imported.strip("()").split(","):
+            names.update(entry.split()[-1:])  # the last word of `a as b`
+    return names
 
 
 def _is_table_function(project: Project, name: str) -> bool:

@@ -139,6 +139,13 @@ def with_main_block(module: str, block: str) -> dict[str, str]:
         (with_main_block("", "    if is_new:\n        db.metadata.create_all(bind=db.engine)\n"), "(bind=db.engine)"),
         (with_main_block(CREATE + "def forget():\n    run('DROP TABLE a')\n", "    init_db()\n"), "init_db()"),
         ({**with_main_block("import store\n", "    store.init_db()\n"), "store.py": CREATE}, "store.init_db()"),
+        (
+            {
+                **with_main_block("from store import (\n    add,\n    init_db,\n)\n", "    init_db()\n"),
+                "store.py": CREATE,
+            },
+            "init_db()",
+        ),
         ({**with_main_block(FROM_FILE, "    init_db()\n"), "schema.sql": "create table if not exists a"}, "init_db()"),
         (with_main_block("", "    db.drop_all()\n    db.create_all()\n"), "push(); db.create_all()"),
     ],

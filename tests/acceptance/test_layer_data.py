@@ -7,11 +7,14 @@ import pytest
 
 from tests.acceptance.shared.test_containers import deploy, deployed, inside, replica
 from tests.acceptance.test_carried_layers import healthy, mesh, volumes
-from tests.acceptance.test_kept_files import placed, run
+from tests.acceptance.test_kept_files import exported, placed, run, wait_set_aside
+from tests.acceptance.test_shares import as_ordinary_user, scratch, write
 from tests.e2e import images, registry
-from tests.e2e.cluster import wait_until
+from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.images import Entry
 from tests.e2e.volume_commands import run_volumes
+from tests.tools.restic import require_restic
+from tests.unit.scheduler_runtime.targets import require_own_network
 
 __all__ = ["mesh"]
 
@@ -128,3 +131,25 @@ def test_a_compose_service_keeps_its_data_through_later_deploys(mesh, tmp_path):
         running = replica(node, "shop-web")["id"]
         deploy_with("third")
         assert replica(node, "shop-web")["id"] == running
+
+
+@pytest.mark.nightly
+def test_the_node_of_an_ordinary_user_keeps_a_layer_that_it_cannot_read(tmp_path):
+    require_own_network()
+    require_restic()
+    with scratch() as folder, cluster(folder) as mesh:
+        own, node = write(folder / "own", {}), mesh.new_node("n1")
+        node.prefix, node.environment["HOME"] = as_ordinary_user(tmp_path / "etc"), str(own)
+        node.home = own / "state"
+        mesh.nodes.append(node)
+        done = node.up()
+        assert done.status == 0, done.err
+        deployed(node, own, "board", **image("one"))
+        inside(node, "board", "umask 077; mkdir closed; echo kept > closed/page.html")
+        run(node, "apps", "restart", "board")
+        assert healthy(node, "board", "cat closed/page.html") == "kept\n"
+        inside(node, "board", f"umask 077; {WRITE}")
+        deployed(node, own, "board", **image("two"))
+        assert healthy(node, "board", READ) == "two row journal picture note\n"
+        wait_set_aside(node)
+        assert exported(node, "board", own / "old.tar")["app/closed/page.html"] == (b"kept\n", images.APP_ID)

@@ -108,6 +108,19 @@ def test_a_stopped_app_keeps_its_data_and_the_owner_can_give_it_up(mesh, tmp_pat
 
 
 @pytest.mark.nightly
+def test_data_that_cannot_be_copied_stops_a_release_until_the_owner_consents(mesh, tmp_path):
+    [node] = mesh.start(1)
+    deployed(node, tmp_path, "board", **image("one"))
+    inside(node, "board", "echo row > app.db")
+    (node.home / "volumes/board").mkdir(parents=True)
+    (node.home / "volumes/board/containers").write_text("in the place of the volume's folder")
+    assert "cannot put the files of board into a volume" in node.run("apps", "set", "board", "env.A=b").err
+    assert healthy(node, "board", "cat app.db") == "row\n"
+    run(node, "apps", "set", "board", "env.A=b", "--detach-data")
+    assert (healthy(node, "board", "cat config.json"), volumes(node)) == ("b\n", {})
+
+
+@pytest.mark.nightly
 @pytest.mark.skipif(bool(registry.missing()), reason=str(registry.missing()))
 def test_a_compose_service_keeps_its_data_through_later_deploys(mesh, tmp_path):
     images.make_image(tmp_path / "board", **image("one"))

@@ -74,7 +74,7 @@ async def keep_layer_data(
     node: NodeId | None = None,
     may_detach: bool = False,
 ) -> list[str]:
-    """Do the work of `keep_written_data` for an app's containers. The successor's own volumes have been seen to.
+    """Do the work of `keep_written_data` for an app's containers. It skips the paths that the successor mounts.
 
     Args:
         may_detach: The owner has agreed to leave behind what cannot get a volume.
@@ -97,7 +97,12 @@ async def keep_layer_data(
         obstacle = own_volume_obstacle(manifest, max(count, len(everywhere))) or own_volume_obstacle(current, 1)
     notices = list[str]()
     if not obstacle:
-        notices += (await _ask(services, replicas[0], notices, (), ignored)).added
+        try:
+            notices += (await _ask(services, replicas[0], notices, (), ignored)).added
+        except FailedError as error:
+            if not may_detach:
+                raise
+            notices.append(f"warning: {error.what}, so they are only set aside: {error.why}")
     elif not may_detach and not current.discards_files:
         for replica in replicas:
             if (found := await _ask(services, replica, notices, None, ignored)).count:

@@ -1,7 +1,7 @@
 """`freecloud apps exec`: run a command in a replica's folder, sandbox and environment, from any node.
 
-Like the replica, the command runs under a shim (a supervisor process). It is stopped when the client disconnects, a
-minute after this daemon exits, or at the time limit.
+Like the replica, the command runs under a shim (a supervisor process). It is stopped when the client disconnects, when
+the replica ends, a minute after this daemon exits, or at the time limit.
 
 The `app.exec` RPC gives the command no input and returns lines of text. An interactive session
 (`scheduler.exec_session`) carries its streams as bytes in both directions.
@@ -17,12 +17,13 @@ from pathlib import Path
 
 import trio
 
-from mesh.errors import ExhaustedError, MissingError, UsageError
+from mesh.errors import ExhaustedError, MissingError, UnavailableError, UsageError
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.rpc.tunnel import Tunnel
+from scheduler.agent.command_gate import CommandGate
 from scheduler.agent.replica import Replica
 from scheduler.agent.side_commands import SideCommand
 from scheduler.runtimes.logs import LogPosition, LogRecord, read_on
@@ -32,6 +33,7 @@ from scheduler.runtimes.runtime import RENEW_EVERY_S, Run
 
 EXEC_S_MAX = 3600.0
 EXECS_MAX = 16
+STOP_GRACE_S = 2.0
 
 ARGUMENTS_MAX, ARGUMENTS_BYTES_MAX = 256, 32 * 1024
 LOOK_EVERY_S = 0.1
@@ -86,7 +88,7 @@ class AppExec:
                 SideCommand(request.command, folder, folder / "output.log", user=request.user)
             )
             try:
-                async for piece in _follow(run, folder / "output.log"):
+                async for piece in _follow(run, folder / "output.log", replica.commands):
                     yield piece
             finally:
                 with trio.CancelScope(shield=True):
@@ -102,10 +104,13 @@ class AppExec:
         if self._running >= EXECS_MAX:
             raise ExhaustedError(f"this node is already running its limit of {EXECS_MAX} exec commands")
         folder = replica.folder.path / f"exec-{secrets.token_hex(4)}"
-        folder.mkdir(mode=0o700)
         self._running += 1
         try:
-            yield replica, folder
+            async with replica.commands.admitted():
+                if replica.retiring:  # its folder may have gone
+                    raise UnavailableError(f"replica {replica_id} is not ready", why=replica.report.detail)
+                folder.mkdir(mode=0o700)
+                yield replica, folder
         finally:
             self._running -= 1
             with trio.CancelScope(shield=True):
@@ -120,11 +125,14 @@ def check_command(command: tuple[str, ...]) -> None:
         raise UsageError(f"the command is longer than {ARGUMENTS_BYTES_MAX} bytes")
 
 
-async def _follow(run: Run, log: Path) -> AsyncIterator[ExecOutput]:
+async def _follow(run: Run, log: Path, gate: CommandGate) -> AsyncIterator[ExecOutput]:
     """What it writes, while it runs, and then how it ended; keeps it alive meanwhile."""
-    position, ended = LogPosition(0, 0), False
+    position, ended, stop_reason = LogPosition(0, 0), False, ""
     started = renewed = trio.current_time()
     while True:
+        if gate.stop_reason and not (ended or stop_reason):
+            stop_reason = gate.stop_reason
+            await run.stop(STOP_GRACE_S)
         records, position = await trio.to_thread.run_sync(read_on, log, position, PIECE_BYTES_MAX)
         lines = _lines(records)
         if lines:
@@ -143,8 +151,8 @@ async def _follow(run: Run, log: Path) -> AsyncIterator[ExecOutput]:
             await run.wait_exit()
             ended = True  # one more look at what it wrote last
     exit_ = await run.wait_exit()
-    if exit_.explanation:
-        yield ExecOutput((LogLine(exit_.at_ms, "stderr", f"freecloud: {exit_.explanation}", False),), None)
+    if explanation := stop_reason or exit_.explanation:
+        yield ExecOutput((LogLine(exit_.at_ms, "stderr", f"freecloud: {explanation}", False),), None)
     yield ExecOutput((), exit_.status)
 
 

@@ -177,6 +177,8 @@ class _Session:
         now = trio.current_time()
         if self._replica.retiring:
             return f"the command was stopped because replica {self._replica.plan.replica_id} is stopping"
+        if reason := self._replica.commands.stop_reason:
+            return reason
         if now - self._active_at > IDLE_S_MAX:
             return f"the command was stopped after {IDLE_S_MAX / 60:g} minutes without input or output"
         if now - self._started_at > SESSION_S_MAX:

@@ -26,6 +26,7 @@ from mesh.faults import Isolation
 from scheduler import ports
 from scheduler.agent import evidence, exits, host_changes, replica_files
 from scheduler.agent.backoff import Backoff
+from scheduler.agent.command_gate import CommandGate
 from scheduler.agent.context import (
     Prepared,
     ReplicaContext,
@@ -121,6 +122,7 @@ class Replica:
         self._awaits_room = False
         self._is_yielding = False  # its run is being stopped for an operation on its volumes
         self._waiting = trio.CancelScope()  # around all that it does between two runs
+        self.commands = CommandGate(plan.replica_id)
         self._output = StartOutput(plan, self._folder)
         self._front_end = FrontEnd(plan, around, self._folder)
         self._limits = RunLimits(plan, around, self._folder, self._front_end, self._note)
@@ -197,13 +199,19 @@ class Replica:
         """Start a command as this replica: its folder, packages, secrets and sandbox, but limits of its own.
 
         Raises:
-            UnavailableError: The replica has not been unpacked yet, or is on its way out.
+            UnavailableError: The replica has not got its files yet, or is on its way out.
         """
-        if self.retiring or not self._folder.work.exists():
+        if self.retiring or not self._folder.work.exists() or await self._awaits_files():
             raise UnavailableError(f"replica {self.plan.replica_id} is not ready", why=self._detail)
         if self.plan.container is not None:
             return await self._run_inside(command)
         return await start_as_process(command, self.plan, self._around, self._folder, self._port, self._run is not None)
+
+    async def _awaits_files(self) -> bool:
+        """Return whether it will take over another replica's files, which may replace those in its folder."""
+        if self.has_files:
+            return False
+        return await self._around.donor_end(self.plan) is not None or self._around.kept().find(self.plan) is not None
 
     async def _run_inside(self, command: SideCommand) -> Run:
         if self._run is None:
@@ -313,10 +321,11 @@ class Replica:
                 with trio.CancelScope() as self._waiting:
                     await self._wait_before_restart(cause, healthy_s)
 
-    def _take_new_volumes(self) -> None:
+    async def _take_new_volumes(self) -> None:
         """Follow the release if it has gained volumes for the data in this folder."""
         current = self._around.current_plan(self.plan)
         if (current.volumes, current.shared_mounts) != (self.plan.volumes, self.plan.shared_mounts):
+            await self.commands.stop("is moving its files into a volume")
             self.plan, self._flooded = replace(self.plan, volumes=current.volumes, container=current.container), False
             self._front_end = FrontEnd(self.plan, self._around, self._folder)
             self._limits = RunLimits(self.plan, self._around, self._folder, self._front_end, self._note)
@@ -407,7 +416,7 @@ class Replica:
 
     async def _start(self) -> Run:
         """One run: source and build if they are missing, a port, a record on disk, and then the process."""
-        self._take_new_volumes()
+        await self._take_new_volumes()
         plan, around, folder = self.plan, self._around, self._folder
         run_id, on_stage = secrets.token_hex(8), partial(self._tell, ReplicaHealth.STARTING)
         inherit = partial(self._inherit_at_once, run_id)
@@ -641,6 +650,7 @@ class Replica:
                 if self._unhurried.cancelled_caught:
                     await run.stop(min(grace_s, STOP_GRACE_S))
         self._run, self._port = None, 0
+        await self.commands.stop("is stopping")
         await self._front_end.stop()
         await release_volumes(self._around, self.plan.app)
         await self._around.runtime.abandon(self._folder.installation)

@@ -104,6 +104,39 @@ def test_a_stopped_app_starts_in_its_folder_unless_a_volume_was_replaced(node: D
     assert [app.ask("get", path) for path in paths[:4]] == [None, "written", "shipped", "written"]
 
 
+def test_a_deploy_takes_no_files_from_a_command_that_is_writing_them(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "busy")
+    app.deploy()
+    insert = "python scribe.py insert var/app.db"
+    script = f"{insert} before; until [ -e go.tmp ]; do sleep 0.2; done; {insert} after"
+    with node.begin("apps", "exec", "busy", "-n", "--", "sh", "-c", script) as command:
+        assert command.stdout.readline()
+        app.edit("env: {MODE: live}")
+        refused = app.command("deploy", app.folder)
+        volumes = app.volumes()
+        app.ask("put", "go.tmp")
+        errors = command.communicate()[1]
+    assert command.returncode == 0, errors
+    assert refused.status and "`apps exec` or `apps cp` is still running" in refused.err and not volumes
+    app.must("deploy", app.folder)
+    assert app.ask("rows", "var/app.db") == ["after", "before"]
+
+
+@pytest.mark.nightly
+def test_commands_wait_for_the_restart_that_adds_a_volume(node: Daemon, tmp_path: Path) -> None:
+    app, rows = Scribe(node, tmp_path, "steady"), []
+    app.deploy()
+
+    def insert() -> dict[str, str | None]:
+        volumes = app.volumes()
+        rows.append(f"{len(rows):04}")
+        app.must("apps", "exec", "steady", "-n", "--", "python", "scribe.py", "insert", "var/app.db", rows[-1])
+        return volumes
+
+    wait_until("the app has a volume", insert, limit_s=500)
+    assert app.ask("rows", "var/app.db") == rows
+
+
 def test_several_replicas_with_data_stop_a_deploy_and_caches_do_not(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "pair")
     app.deploy("replicas: 2")

@@ -55,21 +55,34 @@ class Keeper:
             wanted: The new volumes of the app's next release. Those that have files to start with are attached now.
 
         Raises:
-            FailedError: The volumes cannot be on this node, or the replica does not start with them.
+            FailedError: The volumes cannot be on this node, the replica does not start with them, or a command of
+                `apps exec` keeps running in it.
         """
         app = replica.plan.app
         async with self._locks[app]:
-            await self.attach(replica)  # completes an earlier call that a restart of the daemon has cut short
-            plan, folder = replica.plan, replica.folder
-            data = (await written_files(plan, self._runner.context, folder)).data
-            added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
-            if self._manifest(app).installation is None:  # a catalog entry states its volumes
-                added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
-            if added:
-                await self.claim_home(app, data)
-                await self._amend(plan, added)
-                await self.attach(replica)
-            return added
+            if not self._must_attach(replica):
+                _, added = await self._missing_volumes(replica, wanted)
+                if not added:
+                    return []
+            async with replica.commands.excluded():
+                await self.attach(replica)  # completes an earlier call that a restart of the daemon has cut short
+                data, added = await self._missing_volumes(replica, wanted)  # a command may have written more
+                if added:
+                    await self.claim_home(app, data)
+                    await self._amend(replica.plan, added)
+                    await self.attach(replica)
+                return added
+
+    async def _missing_volumes(
+        self, replica: Replica, wanted: Sequence[VolumeSpec]
+    ) -> tuple[Sequence[str], list[VolumeSpec]]:
+        """Return a replica's data outside its volumes, and the volumes to attach now."""
+        plan, folder = replica.plan, replica.folder
+        data = (await written_files(plan, self._runner.context, folder)).data
+        added = [spec for spec in wanted if await self._has_first_files(spec, plan, folder)]
+        if self._manifest(plan.app).installation is None:  # a catalog entry states its volumes
+            added += await self._volumes_for(data, plan, folder, [*plan.volumes, *wanted])
+        return data, added
 
     async def keep_stopped(self, replica: Replica) -> list[VolumeSpec]:
         """Add volumes for the data of a replica that a move has stopped. It creates them if the move is abandoned."""
@@ -85,8 +98,9 @@ class Keeper:
     async def link_databases(self, replica: Replica) -> None:
         """Restart a replica that has created a SQLite database in a `writes` volume, which makes that a link."""
         if await self._attachments().has_unlinked_database(replica.plan.app):
-            await replica.restart_in_place()
-            await self._wait_until_started(replica)
+            async with replica.commands.excluded():
+                await replica.restart_in_place()
+                await self._wait_until_started(replica)
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
         """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""
@@ -155,8 +169,7 @@ class Keeper:
 
     async def attach(self, replica: Replica) -> None:
         """Restart a replica whose release has gained volumes, and wait until those exist."""
-        has_failed = replica.has_files and bool(replica.plan.volumes) and not self._has_folders(replica.plan)
-        if not self._lacks_volumes(replica) and not has_failed:
+        if not self._must_attach(replica):
             return
         wait, app = self._core.change_signal.reader(), replica.plan.app
         with trio.move_on_after(ATTACH_S):
@@ -178,6 +191,10 @@ class Keeper:
         with trio.move_on_after(START_S):
             while replica.report.health is ReplicaHealth.STARTING:
                 await wait(trio.current_time() + CHECK_EVERY_S)
+
+    def _must_attach(self, replica: Replica) -> bool:
+        has_failed = replica.has_files and bool(replica.plan.volumes) and not self._has_folders(replica.plan)
+        return has_failed or self._lacks_volumes(replica)
 
     def _lacks_volumes(self, replica: Replica) -> bool:
         if replica.retiring:

@@ -178,6 +178,8 @@ class WrittenData:
 
     async def _look_at(self, replica: Replica) -> bool:
         replica_id = replica.plan.replica_id
+        if replica.commands.is_in_use:  # it could not restart, so it waits for the next look
+            return False
         try:
             if replica.plan.container is None:
                 has_added = bool(await self._keeper.keep(replica, ()))

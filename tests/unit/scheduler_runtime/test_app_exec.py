@@ -116,3 +116,16 @@ async def test_sessions_are_limited_and_end_with_their_replica(tmp_path: Path, m
         ended = await channel.receive()
         assert isinstance(ended, Exit)
         assert ended.reason == "the command was stopped because replica web-1 is stopping"
+
+
+async def test_a_command_has_ended_before_the_folder_of_its_replica_moves(tmp_path: Path) -> None:
+    async with one_replica_asked_from_elsewhere(tmp_path) as (node, exec_, node_id):
+        script = "trap 'echo last > notes.txt; exit 3' TERM; echo begun; sleep 600 & wait"
+        request = ExecRequest("web-1", ("sh", "-c", script))
+        async with exec_.run(node_id, request, deadline=trio.current_time() + 60) as output:  # type: ignore[arg-type]
+            assert (await anext(output)).lines[0].text == "begun"
+            await node.runner.stop_all(deadline=trio.current_time() + 30)
+            assert [path.read_text() for path in node.home.glob("apps/.kept.*/work/notes.txt")] == ["last\n"]
+            rest = [piece async for piece in output]
+        assert rest[-2].lines[0].text == "freecloud: the command was stopped because replica web-1 is stopping"
+        assert rest[-1].exit_code == 3

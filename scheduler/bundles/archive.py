@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from blake3 import blake3
+
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FailedError, UsageError
 
@@ -98,6 +100,14 @@ def skim(
     with _told():
         skimmer = _Skimmer(os.fstat(archive.fileno()).st_size, limits, bytes_of)
         return frozenset(skimmer.read(archive)), skimmer.contents
+
+
+def digests(archive: IO[bytes], is_chosen: Callable[[str], bool], limits: Limits = LIMITS) -> dict[str, bytes]:
+    """Return the hashes of the chosen files, by their paths. It raises what `inspect` would."""
+    with _told():
+        hasher = _Hasher(os.fstat(archive.fileno()).st_size, limits, is_chosen)
+        hasher.read(archive)
+        return hasher.digests
 
 
 @contextlib.contextmanager
@@ -189,6 +199,22 @@ class _Skimmer(_Reader):
             content += piece[: bytes_max - len(content)]
         if bytes_max:
             self.contents[path] = content
+
+
+class _Hasher(_Reader):
+    """Validates an archive like `_Reader`, and also hashes some files."""
+
+    def __init__(self, packed: int, limits: Limits, is_chosen: Callable[[str], bool]) -> None:
+        super().__init__(packed, limits)
+        self._is_chosen = is_chosen
+        self.digests: dict[str, bytes] = {}
+
+    def _write(self, parts: tuple[str, ...], entry: Entry, pieces: Iterator[bytes]) -> None:
+        path, digest = "/".join(parts), blake3()
+        for piece in pieces:
+            digest.update(piece)
+        if self._is_chosen(path):
+            self.digests[path] = digest.digest()
 
 
 class _Writer(_Reader):

@@ -22,7 +22,7 @@ from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
 from mesh.security import aes
-from scheduler.bundles.archive import LIMITS, Limits, extract, inspect, skim
+from scheduler.bundles.archive import LIMITS, Limits, digests, extract, inspect, skim
 
 T = TypeVar("T")
 
@@ -182,6 +182,11 @@ class BundleStore:
         """Return the paths of a bundle's files, and the beginnings of some; see `archive.skim`."""
         async with self._inspections:
             return await self.with_archive(bundle, lambda archive: skim(archive, bytes_of, self._unpacked))
+
+    async def digests(self, bundle: str, is_chosen: Callable[[str], bool]) -> dict[str, bytes]:
+        """Return the hashes of some of a bundle's files, by their paths."""
+        async with self._inspections:
+            return await self.with_archive(bundle, lambda archive: digests(archive, is_chosen, self._unpacked))
 
     async def with_archive(self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
         """Do something with the archive itself, checked as a whole, in a worker thread."""

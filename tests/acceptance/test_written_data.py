@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tarfile
 from contextlib import suppress
 from http.client import HTTPException
@@ -135,6 +136,20 @@ def test_commands_wait_for_the_restart_that_adds_a_volume(node: Daemon, tmp_path
 
     wait_until("the app has a volume", insert, limit_s=500)
     assert app.ask("rows", "var/app.db") == rows
+
+
+def test_a_deploy_says_which_changed_files_the_apps_own_versions_hide(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "shadow")
+    app.deploy(files={"db.json": "one", "same.json": "one", "about.txt": "one"})
+    app.ask("put", "db.json", "own")
+    app.ask("put", "same.json", "own")
+    output = app.deploy(files={"db.json": "two", "about.txt": "two"})
+    [line] = [line for line in output.splitlines() if "this release changes" in line]
+    assert "changes db.json, but shadow keeps" in line
+    assert app.ask("get", "db.json") == "own"
+    for command in re.findall(r"`freecloud (.*?)`", line):
+        app.must(*command.split())
+    assert [app.ask("get", path) for path in ("db.json", "same.json", "about.txt")] == ["two", "own", "two"]
 
 
 def test_several_replicas_with_data_stop_a_deploy_and_caches_do_not(node: Daemon, tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.manifest import VolumeSpec
 
 PIECE_BYTES = 64 * 1024
+PATHS_MAX, PATH_BYTES_MAX = 200, 1024
 
 MESSAGES = Codec(Limits(total_bytes_max=PIECE_BYTES + 1024, text_bytes_max=64, bytes_max=PIECE_BYTES, items_max=8))
 FILE_MESSAGES = Codec(Limits(total_bytes_max=256 * 1024, text_bytes_max=1024, items_max=2048))
@@ -66,6 +67,22 @@ class KeptFiles:
     count: int = 0  # of all those files
 
 
+@FILE_MESSAGES.message("volumes.find-files", level=31)
+@dataclass(frozen=True, slots=True)
+class FindFiles:
+    """Asks at which of some paths in a process app's folder these volumes have a file."""
+
+    app: str
+    volumes: tuple[VolumeSpec, ...]
+    paths: tuple[str, ...]
+
+
+@FILE_MESSAGES.message("volumes.found-files", level=31)
+@dataclass(frozen=True, slots=True)
+class FoundFiles:
+    paths: tuple[str, ...] = ()
+
+
 @FILE_MESSAGES.message("volumes.keep-layer", level=31)
 @dataclass(frozen=True, slots=True)
 class KeepLayer:
@@ -94,6 +111,11 @@ KEEP_FILES = Method(
     "volumes.keep-files", KeepFiles, KeptFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM
 )
 """Its first response is empty, and shows that the node answers."""
+
+FIND_FILES = Method(
+    "volumes.find-files", FindFiles, FoundFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM
+)
+"""It has one response, which may take longer than a unary call is allowed."""
 
 TAKE_SNAPSHOT = Method(
     "volumes.take-snapshot", TakeSnapshot, SnapshotTaken, MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM

@@ -14,10 +14,13 @@ from consensus.ledger.features.volume_records import AppVolumes, Reason, Snapsho
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (
+    FIND_FILES,
     KEEP_LAYER,
     PIECE_BYTES,
     READ_FOLDER,
     TAKE_SNAPSHOT,
+    FindFiles,
+    FoundFiles,
     KeepLayer,
     LayerFiles,
     Piece,
@@ -28,7 +31,7 @@ from daemon.apps.volumes.messages import (
 from daemon.apps.volumes.written_data import WrittenData
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
-from mesh.errors import MissingError, ProtocolError
+from mesh.errors import FailedError, MissingError, ProtocolError
 from mesh.names import NodeId
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.agent.context import RunRole
@@ -62,6 +65,7 @@ class VolumeService:
         server.register(KEEP_LAYER, self._serve_layer)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
+        server.register(FIND_FILES, self._serve_files)
 
     @property
     def _node(self) -> VolumeNode:
@@ -173,6 +177,22 @@ class VolumeService:
         if request.reason not in (Reason.MANUAL.value, Reason.DEPLOY.value, Reason.BACKUP.value):
             raise ProtocolError("invalid reason for a snapshot")
         yield SnapshotTaken(await self._node.snapshot(request.app, Reason(request.reason)))
+
+    async def _serve_files(self, caller: Caller, request: FindFiles) -> AsyncIterator[FoundFiles]:
+        from scheduler.agent import app_tree
+
+        attachments, stored = self._node.context.attachments, set[str]()
+        record = self._core.ledger.state.volumes.apps.get(request.app)
+        try:
+            await attachments.collect(request.app)
+            for spec in request.volumes:
+                if record is not None and (volume := record.volume(spec.name)) is not None:
+                    content = attachments.folders(request.app).content(volume.name, volume.folder)
+                    entries = await trio.to_thread.run_sync(app_tree.walk, content, ".")
+                    stored.update(app_tree.join(spec.path, path) for path in entries)
+        except OSError as error:
+            raise FailedError(f"cannot read the volumes of {request.app}: {error}") from error
+        yield FoundFiles(tuple(path for path in request.paths if path in stored))
 
     async def _serve_folder(self, caller: Caller, request: ReadFolder) -> AsyncIterator[Piece]:
         async with self._node.pack(request.app, request.name, request.folder) as archive:

@@ -102,17 +102,11 @@ async def release_one_app(
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)
+        notices += await _hidden_files(services, draft, source)
         draft = await _with_origin(services, caller, draft, front_page)
         if not attempt and not has_snapshot:
             await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
-        if draft.manifest.uses_postgres:
-            from daemon.deploys.steps.postgres import open_postgres
-
-            await open_postgres(services, draft.manifest, emit)
-        for key in own_servers(draft.manifest):
-            from daemon.deploys.steps.servers import open_server
-
-            await open_server(services, caller, draft.manifest, key, emit)
+        await _open_servers(services, caller, draft, emit)
         await _claim_domains(services, draft)
         deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
         notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
@@ -174,6 +168,25 @@ async def _with_images(
     if base is not None and services.ledger.state.releases.get((base.app, base.number)) != base:
         return await images.complete(await make_draft())
     return draft
+
+
+async def _open_servers(services: AppComponents, caller: Caller, draft: Draft, emit: Emit[DeployLine]) -> None:
+    if draft.manifest.uses_postgres:
+        from daemon.deploys.steps.postgres import open_postgres
+
+        await open_postgres(services, draft.manifest, emit)
+    for key in own_servers(draft.manifest):
+        from daemon.deploys.steps.servers import open_server
+
+        await open_server(services, caller, draft.manifest, key, emit)
+
+
+async def _hidden_files(services: AppComponents, draft: Draft, bundle: str) -> list[str]:
+    if not draft.manifest.volumes:
+        return []
+    from daemon.deploys.steps.hidden_files import hidden_file_warnings
+
+    return await hidden_file_warnings(services, draft, bundle)
 
 
 async def _guard_migration(services: AppComponents, draft: Draft, bundle: str | None) -> Draft:

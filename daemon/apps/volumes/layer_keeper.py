@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -93,7 +93,8 @@ class LayerKeeper:
                 request = KeepLayer(app, wanted=self._new_volumes(replica.plan, paths))
                 return await self._carry(request, lambda mount: _describe_found(mount, found))
             if any(map(is_database, found.linked)):  # a one-off command must open the same file as the replica
-                await replica.restart_in_place()
+                async with replica.commands.excluded():
+                    await replica.restart_in_place()
             return []
 
     async def _find(self, replica: Replica, ignored: Sequence[str]) -> Finding:
@@ -124,6 +125,13 @@ class LayerKeeper:
             await self._carry(request, lambda mount: describe(request.app, mount))
 
     async def _carry(self, request: KeepLayer, explain: Callable[[SharedMount], str]) -> list[str]:
+        """Add the volumes once no command runs in the container, whose restart would kill it."""
+        async with AsyncExitStack() as exclusions:
+            for replica in self._replicas(request.app):
+                await exclusions.enter_async_context(replica.commands.excluded())
+            return await self._add_volumes(request, explain)
+
+    async def _add_volumes(self, request: KeepLayer, explain: Callable[[SharedMount], str]) -> list[str]:
         app, mounts = request.app, mounts_in(request)
         await self._keeper.claim_home(mounts[0].app, [each.path for each in mounts])
         async with self._layers(app) as layers:

@@ -35,7 +35,7 @@ _EXCEPTION = re.compile(
 )
 _ERROR_PREFIX = re.compile(r"(?:ERROR|error|fatal|panic): ")
 _NPM_CAUSE = re.compile(r"Missing script|No matching version|Could not |Not Found - ")
-_ERROR_WORD = re.compile(r"error|\bERR_|not found|no such file|cannot |could not |failed", re.IGNORECASE)
+_ERROR_WORD = re.compile(r"error|\bERR_|not found|no such file|cannot |could not |failed|out of memory", re.IGNORECASE)
 _COMPLAINT = re.compile(r"\b(?:missing|required|invalid|not set|not defined|must be)\b", re.IGNORECASE)
 _HEADING = re.compile(r":$|\d+ validation errors? for \w+$")
 _LIST_LINES = 5

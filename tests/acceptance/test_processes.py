@@ -329,9 +329,10 @@ def test_a_token_covers_the_processes_and_no_other_app(node, shop, tmp_path):
 @pytest.mark.parametrize("how", ["cancelled", "killed"])
 def test_the_processes_follow_a_deploy_that_was_interrupted(node, shop, how):
     run(node, "deploy", with_manifest(shop))
-    write(with_manifest(shop, "release_command: sleep 3\n"), {"version": "two"})
+    write(with_manifest(shop, f"release_command: echo to be {how}; sleep 3\n"), {"version": "two"})
     with node.begin("deploy", str(shop)) as deploy:
-        wait_until("the release exists", lambda: shown(node, "shop")["release"] == 2)
+        # A kill just before the command starts would fail the release, because it must not run twice.
+        wait_until("the release command runs", lambda: f"to be {how}" in run(node, "apps", "logs", "shop"))
         deploy.send_signal(signal.SIGINT) if how == "cancelled" else node.kill_daemon()
         deploy.communicate()
     assert deploy.returncode != 0

@@ -39,6 +39,7 @@ PNPM = """ ERR_PNPM_OUTDATED_LOCKFILE  Cannot install with "frozen-lockfile"
         (SETUP, "Error: pg_config executable not found."),
         (PNPM, 'ERR_PNPM_OUTDATED_LOCKFILE  Cannot install with "frozen-lockfile"'),
         ("error: bell\a", "error: bell\\x07"),
+        ("tail: out of memory", "tail: out of memory"),
         ("step 1\nstep 2", ""),
     ],
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from dataclasses import replace
 
 import pytest
@@ -99,6 +100,8 @@ async def test_an_older_build_with_other_versions_is_replaced(tmp_path, index, c
     assert await build(tmp_path / "second", None, *CASES[case]) == "1.1.0"
     for path in tmp_path.glob("second/builds/web/results/*/versions"):
         path.unlink()  # an earlier version of freecloud writes none
+    for path in tmp_path.glob("second/apps/.kept.*"):
+        shutil.rmtree(path)  # or the next replica of the release would start in it
     assert await build(tmp_path / "second", locks, *CASES[case]) == "1.0.0"
 
 

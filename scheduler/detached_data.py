@@ -30,6 +30,8 @@ def detached_data(state: LedgerState, draft: Draft) -> list[str]:
     lost = []
     if not _gives_up_volumes(draft, base):
         lost += _volumes(before, after, _existing_volumes(state, has_run=has_run))
+        if before.uses_main_volumes and not after.uses_main_volumes and before.main_app in state.volumes.apps:
+            lost.append(f"the volumes of {before.main_app}")
     if has_run:
         lost += _untrusted_files(state, before, after)
         lost += _databases(state, before, after)

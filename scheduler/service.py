@@ -307,7 +307,9 @@ class Scheduler:
         if any_writable(manifest.folders) and replicas > 1:
             raise UsageError(f"app {app} cannot have more than one replica", why="it writes to a folder of its node")
         if manifest.volume_app and replicas > 1:
-            hint = f"`freecloud apps set {app} 'volumes={{}}'` runs it without its data" * bool(manifest.volumes)
+            hint = f"`freecloud apps set {app} 'volumes={{}}'` runs it without its data"
+            if not manifest.volumes and not manifest.uses_main_volumes:
+                hint = ""
             raise UsageError(f"app {app} cannot have more than one replica", why="a volume has one writer", hint=hint)
         await self._ledger.propose(ScaleApp(app, replicas), deadline=deadline)
 

@@ -97,7 +97,7 @@ async def _keep_last_writes(services: AppComponents, name: str) -> None:
     if not services.volumes.written.replicas_of(name):
         return
     manifest = services.scheduler.manifest_of(name)
-    if not manifest.volumes or manifest.installation is not None or not GATE.allows(KEEPING_LEVEL):
+    if not manifest.volume_app or manifest.installation is not None or not GATE.allows(KEEPING_LEVEL):
         return
     before = record_of_running(services, name)
     await services.scheduler.switch(name, stop=True, deadline=change_deadline(services))

@@ -121,6 +121,10 @@ class LedgerAssignments:
             release = state.releases[main, state.apps[main].current] if main in state.apps else None
             variable = "" if release is None else decode_manifest(release.manifest).url_variable
             plan = replace(plan, main_app=main, url_variable=variable)
+            if manifest.uses_main_volumes and not manifest.volumes:
+                from scheduler.main_volumes import with_main_volumes
+
+                plan = with_main_volumes(state, plan)
         return replace(plan, url=self._url_of(main or plan.app)) if plan.url_variable and self._url_of else plan
 
     def apps(self) -> Collection[str]:

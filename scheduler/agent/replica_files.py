@@ -159,8 +159,8 @@ def volume_user(app: str) -> str:
 
 
 def user_of(plan: ReplicaPlan) -> str:
-    """Return the name from which a run's uid derives. All runs of an app with volumes share one."""
-    return volume_user(plan.app) if plan.volumes else plan.replica_id
+    """Return the name from which a run's uid derives. All runs that use one app's volumes share one."""
+    return volume_user(plan.volume_app) if plan.volumes else plan.replica_id
 
 
 def make_folder(folder: ReplicaFolder, sandbox: Sandbox, user: str) -> None:

@@ -186,6 +186,8 @@ def draft_change(
     origin = Origin(before.origin.commit, before.origin.is_dirty, is_change=True)
     manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin, commit=before.commit)
     manifest = replace(manifest, installation=before.installation, main_app=before.main_app)
+    if before.uses_main_volumes and not manifest.volume_app and not manifest.discards_files:
+        manifest = replace(manifest, uses_main_volumes=True)
     manifest = _with_same_defaults(_with_same_memory(manifest, before, (*values, *removed)), before)
     notices = []
     if back := [key for key in restored if key in flat]:

@@ -149,6 +149,8 @@ def mounted_paths(manifest: Manifest) -> list[str]:
 
 def _uncovered(manifest: Manifest, declared: Iterable[str]) -> list[str]:
     """List the declared paths that are inside no mount of the manifest, and at which a volume can be mounted."""
+    if manifest.uses_main_volumes:  # the main app has the same image
+        return []
     own = {each.path for each in image_volumes_of(manifest)}
     mounted = [path for path in mounted_paths(manifest) if path not in own]
     paths = {posixpath.normpath("/" + path.lstrip("/")) for path in declared if path.isprintable() and len(path) < 1024}

@@ -394,6 +394,7 @@ class Manifest:
     node: str = added(30, "")  # the name of the only node that may run it; a deploy sets it for an app with `folders`
     discards_files: bool = added(31, False)  # `volumes: {}`: the files that the app writes need not be kept
     shares_data_with: tuple[str, ...] = added(31, ())  # apps or projects whose bucket or database it may use too
+    uses_main_volumes: bool = added(31, False)  # a process that runs on the volumes of `main_app`; a deploy sets it
 
     @property
     def project(self) -> str:
@@ -439,7 +440,11 @@ class Manifest:
     @property
     def volume_app(self) -> str:
         """The app whose volumes this one has or mounts, or ""."""
-        return self.name if self.volumes else "" if self.container is None else self.container.mounted_app
+        if self.volumes:
+            return self.name
+        if self.uses_main_volumes:
+            return self.main_app
+        return "" if self.container is None else self.container.mounted_app
 
     @property
     def volume_names(self) -> frozenset[str]:

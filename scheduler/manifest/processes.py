@@ -15,7 +15,7 @@ PROCESSES_MAX = 20
 
 PROCESS_KEYS = (
     "command", "build", "replicas", "autoscale", "exclusive", "resources", "env", "constraints", "spread", "rollout",
-    "restart", "stop",
+    "restart", "stop", "volumes",
 )  # fmt: skip
 """None of these gives access to anything, so a process never has more than its main app."""
 
@@ -68,5 +68,9 @@ def _as_worker(top: Section, key: Scalar, value: Node) -> Mapping:
     ):
         raise mistake(key, f"the process {key.text} has no command", hint=_EXAMPLE)
     own = value.entries if isinstance(value, Mapping) else ((word("command"), value),)
+    for name, setting in own:
+        if name.text == "volumes" and (not isinstance(setting, Mapping) or setting.entries):
+            hint = "state them in the app's own `volumes`, which its processes see; `volumes: {}` turns that off"
+            raise mistake(setting, f"the process {key.text} cannot state volumes", hint=hint)
     shared = [(word(name), top.node_of(name)) for name in ("name", *SOURCES) if top.has(name)]
     return Mapping((*shared, (word("kind"), word("worker")), *own), key.line, key.column)

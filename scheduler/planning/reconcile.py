@@ -234,7 +234,7 @@ class _AppPlan:
                 continue
             answer = self._draft.evictor.place_on(node, self._wish)
             if isinstance(answer, Placed):
-                self._assign(answer)
+                self._assign(answer, volumes.predecessor_without_volumes(view, self._manifest, self._replicas))
             else:
                 self._why_not = str(answer)
                 self._draft.note(self._app.name, f"cannot place the replica: {answer}")

@@ -15,6 +15,7 @@ from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded
 from scheduler.manifest import rollbacks
+from scheduler.manifest.found_volumes import volume_obstacle
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
 from scheduler.planning.model import ClusterView, Plan, serving_release
 from scheduler.shared_data import check_shared_data
@@ -69,7 +70,17 @@ def plan_return(
     if stable.number != app.current and is_replaced and volumes is not None:
         created = [each for each in current.volumes if volumes.volume(each.name) is not None]
         manifest = rollbacks.with_added_volumes(manifest, current, created)
-    return Return(release, rollbacks.with_stored(earlier, manifest), rollbacks.kept_keys(earlier, manifest))
+    kept = rollbacks.kept_keys(earlier, manifest)
+    if decode_manifest(stable.manifest).uses_main_volumes and _may_gain_main_volumes(manifest):
+        manifest, kept = replace(manifest, uses_main_volumes=True), [*kept, "volumes"]
+    return Return(release, rollbacks.with_stored(earlier, manifest), kept)
+
+
+def _may_gain_main_volumes(manifest: Manifest) -> bool:
+    """Check whether a release of a process is from before it had the volumes of its main app, and can have them."""
+    if not manifest.main_app or manifest.volume_app or manifest.discards_files:
+        return False
+    return not volume_obstacle(manifest, manifest.replicas)
 
 
 def with_data_of(target: Manifest, current: Manifest, restored: Restored) -> Manifest:

@@ -70,7 +70,7 @@ def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, repl
         is_changed = _has_wrong_lease(view, replica.assignment)
         reason = f"`failover` of {record.app} has changed" if is_changed else "the app was restarted"
     if not uses_volumes(view, replica.assignment, record.app):
-        is_replaced = successor is not None and successor.condition is Condition.HEALTHY
+        is_replaced = successor is not None and _is_healthy_or_waiting(view, successor)
         return reason if is_replaced or replica.condition is not Condition.HEALTHY else ""
     if node != record.node:
         return f"the volumes are on {home.name}"
@@ -82,6 +82,22 @@ def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, repl
     is_built = report is not None and report.stage is ReplicaStage.WAITING_FOR_VOLUMES
     is_ready = successor.condition is Condition.HEALTHY or is_built
     return reason if is_ready or replica.condition in (Condition.BAD, Condition.FAILED) else ""
+
+
+def _is_healthy_or_waiting(view: ClusterView, successor: Replica) -> bool:
+    report = view.report(successor.assignment)
+    return successor.condition is Condition.HEALTHY or (report is not None and report.awaits_room)
+
+
+def predecessor_without_volumes(view: ClusterView, manifest: Manifest, replicas: Sequence[Replica]) -> str:
+    """Return the replica that must end before a process first starts on its main app's volumes, or "".
+
+    The node keeps only the users of volumes apart, and a process such as a scheduler must not run twice.
+    """
+    if not manifest.uses_main_volumes:
+        return ""
+    outside = (each.assignment for each in replicas if not uses_volumes(view, each.assignment, manifest.main_app))
+    return next((each.replica_id for each in outside), "")
 
 
 def uses_volumes(view: ClusterView, assignment: Assignment, owner: str) -> bool:

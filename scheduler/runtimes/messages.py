@@ -129,6 +129,7 @@ class ReplicaPlan:
     main_app: str = added(30, "")  # see `Manifest.main_app`
     folders: tuple[HostFolder, ...] = added(30, ())
     discards_files: bool = added(31, False)  # see `Manifest.discards_files`
+    uses_main_volumes: bool = added(31, False)  # `volumes`, or a container's mounts, are those of `main_app`
 
     @property
     def writes_to_node(self) -> bool:
@@ -162,6 +163,8 @@ class ReplicaPlan:
     @property
     def volume_app(self) -> str:
         """The app whose volumes this replica has or mounts, or ""."""
+        if self.uses_main_volumes:
+            return self.main_app
         return self.app if self.volumes else "" if self.container is None else self.container.mounted_app
 
     @property

@@ -141,7 +141,7 @@ class Attachments:
         is_fenced = self._ledger.state.applied < await trio.to_thread.run_sync(folders.fence)
         if is_fenced or self._new(plan):
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
-        if await self._are_sources_in_use(plan):
+        if await self._are_sources_in_use(plan) or self._waits_for_main_app(plan):
             return None
         if self._is_left_to_replica(request):
             return None
@@ -201,6 +201,15 @@ class Attachments:
             depths = {mount.volume: mount.path.count("/") for mount in reversed(mounts_of(plan))}
             names.sort(key=lambda name: -depths.get(name, 0))
         return [name for name in names if record is None or record.volume(name) is None]
+
+    def _waits_for_main_app(self, plan: ReplicaPlan) -> bool:
+        """Return whether a process has no volumes, or would create one that must start with its main app's files."""
+        if not plan.uses_main_volumes:
+            return False
+        if not plan.volumes and not plan.shared_mounts:
+            return True
+        is_main_placed = any(each.app == plan.main_app for each in self._ledger.state.assignments.values())
+        return is_main_placed and bool(self._new(plan))
 
     def _is_left_to_replica(self, request: AttachRequest) -> bool:
         """Return whether a one-off command would create a volume that must start with a container's files."""
@@ -271,9 +280,9 @@ class Attachments:
 
     async def _are_sources_in_use(self, plan: ReplicaPlan) -> bool:
         new = [spec for spec in plan.volumes if spec.name in self._new(plan)]
-        if not (sources := {folder.name for spec in new for folder in self._sources(plan.app, spec).values()}):
+        if not (sources := {folder.name for spec in new for folder in self._sources(plan.volume_app, spec).values()}):
             return False
-        return any(sources.intersection(run.folders) for run, _ in await self.live(plan.app))
+        return any(sources.intersection(run.folders) for run, _ in await self.live(plan.volume_app))
 
     async def _create(self, request: AttachRequest, name: str) -> None:
         """Create a folder, and then record it. From then on, its absence is an error."""
@@ -433,12 +442,14 @@ class Attachments:
         for run in replicas:
             await trio.to_thread.run_sync(run_files.refresh, run, self.folders(app).path)
 
-    async def has_unlinked_database(self, app: str) -> bool:
-        """Return whether the replica must start again before another run may open its databases."""
+    async def has_unlinked_database(self, plan: ReplicaPlan) -> bool:
+        """Return whether a replica must start again before another run may open its databases."""
+        app = plan.volume_app
         async with self.locks[app]:
             for run, _ in await self.live(app):
-                if run.role == "replica" and run.merged:
-                    return await trio.to_thread.run_sync(run_files.has_unlinked_database, run, self.folders(app).path)
+                if run.role == "replica" and run.merged and (run.app or app) == plan.app:
+                    volumes = self.folders(app).path
+                    return bool(await trio.to_thread.run_sync(run_files.unlinked_databases, run, volumes))
         return False
 
     async def take_over(self, plan: ReplicaPlan, work: Path) -> None:

@@ -41,10 +41,13 @@ class MergedVolume:
     Args:
         top: The volume's path.
         others: The paths of the app's other volumes and shared folders.
+        is_process: The run belongs to a process of the volume's app. In a conflict, its file gets the other name.
     """
 
-    def __init__(self, work: Path, top: str, content: Path, others: Collection[str]) -> None:
-        self._work, self._top, self._content = work, top, content
+    def __init__(
+        self, work: Path, top: str, content: Path, others: Collection[str], *, is_process: bool = False
+    ) -> None:
+        self._work, self._top, self._content, self._is_process = work, top, content, is_process
         self._excluded = {path for path in others if path != top and is_within(path, top)}
         self._inventory = read_inventory(work.parent)
         self._record_path = work.with_name(f"merged-{content.name.partition('.')[0]}.json")
@@ -59,6 +62,8 @@ class MergedVolume:
             with_deletions: False if something other than the app may have removed files from its folder.
         """
         if self._save_moved_databases():
+            self._written, self._own_folders = self._list_work()
+        if self._is_process and self._rename_own_conflicts():
             self._written, self._own_folders = self._list_work()
         deleted = [path for path in self._record if path not in self._written] if with_deletions else []
         for path in deleted:
@@ -146,11 +151,10 @@ class MergedVolume:
         self._known_folders = own
 
     def _store(self, path: str) -> None:
-        inside, stored, known = relative(path, self._top), self._stored.get(path), self._record.get(path)
+        inside, stored = relative(path, self._top), self._stored.get(path)
         if stored is not None and not os.path.samestat(stored, self._written[path]):
-            is_unseen = known is None or known[1].inode != stored.st_ino
-            if is_unseen and self._is_provided(path) and file_kinds.database_of(path) == path:
-                self._rename_conflict(path)  # another run wrote it at the same time
+            if self._has_conflict(path):
+                self._rename_conflict(path)
             self._remove_journals(path)
         for parent in map(str, PurePosixPath(path).parents):
             if parent in self._stored:
@@ -159,6 +163,27 @@ class MergedVolume:
             self._rename_conflict(path)
         share(self._work, path, self._content, inside)
         self._note(path)
+
+    def _has_conflict(self, path: str) -> bool:
+        """Return whether another run has stored a file at a path where this one has written its own."""
+        stored, known = self._stored.get(path), self._record.get(path)
+        if stored is None or os.path.samestat(stored, self._written[path]):
+            return False
+        is_unseen = known is None or known[1].inode != stored.st_ino
+        return is_unseen and self._is_provided(path) and file_kinds.database_of(path) == path
+
+    def _rename_own_conflicts(self) -> bool:
+        """Rename the run's own version of each conflict, with its journals. Return whether there were any."""
+        conflicts = [path for path in self._written if self._has_conflict(path)]
+        changed = [path for path in conflicts if self._is_changed(path, self._written[path])]
+        for path in changed:
+            mark = f".conflict-{secrets.token_hex(3)}"
+            with UnlessGone(), app_tree.entry(self._work, path) as place:
+                for suffix in ("", *file_kinds.JOURNALS):
+                    self._record.pop(path + suffix, None)
+                    if path + suffix in self._written:
+                        Path(f"{place}{suffix}").rename(f"{place}{mark}{suffix}")
+        return bool(changed)
 
     def _rename_conflict(self, path: str) -> None:
         """Give another name to the volume's file or folder at a path where the app has written something else."""

@@ -61,7 +61,7 @@ def take_files(work: Path, plan: ReplicaPlan, contents: Mapping[str, Path]) -> N
             first_files.follow_file_name(spec, content)
         if spec.is_merged:
             links.remove_link(work, spec.path, content.parent)
-            volume = MergedVolume(work, spec.path, content, kept_paths(plan))
+            volume = MergedVolume(work, spec.path, content, kept_paths(plan), is_process=plan.uses_main_volumes)
             if volume.collect(with_deletions=False):
                 volume.flush()
             volume.provide(is_running=False)
@@ -94,14 +94,14 @@ def refresh(run: VolumeRun, volumes: Path) -> None:
             volume.provide(is_running=True)
 
 
-def has_unlinked_database(run: VolumeRun, volumes: Path) -> bool:
-    """Return whether a run has created a SQLite database in a `writes` volume, which no other run can open safely."""
+def unlinked_databases(run: VolumeRun, volumes: Path) -> list[str]:
+    """Return the SQLite databases that a run has created in a `writes` volume, which no other run can open safely."""
     merged = (_merged(run, volumes, path) for path in run.merged)
-    return any(volume is not None and volume.unlinked_databases() for volume in merged)
+    return [path for volume in merged if volume is not None for path in volume.unlinked_databases()]
 
 
 def _merged(run: VolumeRun, volumes: Path, path: str) -> MergedVolume | None:
     work, content = Path(run.work), volumes / run.folders[run.paths.index(path)]
     if not (run.work and work.is_dir() and work.with_name(INVENTORY).exists() and content.is_dir()):
         return None  # the run's folder or the volume has been removed
-    return MergedVolume(work, path, content, run.excluded)
+    return MergedVolume(work, path, content, run.excluded, is_process=bool(run.app))

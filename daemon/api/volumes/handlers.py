@@ -32,6 +32,7 @@ from daemon.api.volumes.views import (
     volume_documents,
     volumes_document,
 )
+from daemon.apps.projects.processes import process_apps
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import current_view, is_up, loss_of
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
@@ -104,6 +105,9 @@ async def move_volumes(call: Call) -> Lines[VolumeProgress]:
     await services.ledger.read_barrier(deadline=change_deadline(services))
     node = _node(services, wanted.get("node"))
     notices = await keep_written_data(services, app)  # it may add volumes, which must move too
+    for process in process_apps(services.ledger.state, app):
+        if services.scheduler.manifest_of(process).uses_main_volumes:
+            notices += await keep_written_data(services, process)
     begin = requests.plan_move(await _latest_view(services), app, node)
     await _propose(services, begin)
     progress = _progress(services, begin)

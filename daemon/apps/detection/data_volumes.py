@@ -78,8 +78,6 @@ def with_data_volumes(project: Project, manifest: Manifest, secrets: Mapping[str
         check_may_have_volumes(manifest, replicas, added)
         if not manifest.volumes:
             result.changes.append(ONE_REPLICA)
-        if manifest.processes:
-            result.warnings.append(_unshared(manifest, added))
     return result
 
 
@@ -141,14 +139,6 @@ def _check_unkept(manifest: Manifest, folders: Folders, data: LocalData, place: 
 
 def _is_temporary(place: Place) -> bool:
     return "tmp" in PurePosixPath(place.path).parts
-
-
-def _unshared(manifest: Manifest, paths: list[str]) -> str:
-    names = ", ".join(name for name, _ in manifest.processes)
-    return (
-        f"the further processes ({names}) do not see {', '.join(paths)}; share data through a database or a bucket, "
-        "or start them in the app's own command"
-    )
 
 
 def _use(data: LocalData) -> str:

@@ -38,12 +38,29 @@ def running_processes(state: LedgerState, manifest: Manifest) -> dict[str, str]:
 
 
 def drift_warnings(state: LedgerState, manifest: Manifest) -> list[str]:
-    """Warn of a process that runs other code than its main app, unless a release is under way."""
+    """Warn of a process that has other code or other files than its main app, unless a release is under way."""
     app, main = manifest.name, state.apps.get(manifest.main_app)
     if main is None:
         return [f"its main app {manifest.main_app} does not exist, so it lacks that app's secrets"]
     if main.state is not ReleaseState.STABLE or UNFINISHED_PREFIX + main.name in state.secrets:
         return []
-    if current_release(state, app).bundle == current_release(state, main.name).bundle:
+    release = current_release(state, main.name)
+    if current_release(state, app).bundle != release.bundle:
+        return [f"it runs other code than {main.name}; deploy {main.name} again"]
+    return _volume_warnings(state, manifest, decode_manifest(release.manifest))
+
+
+def _volume_warnings(state: LedgerState, process: Manifest, main: Manifest) -> list[str]:
+    if not main.volumes or process.volume_app == main.name or process.discards_files:
         return []
-    return [f"it runs other code than {main.name}; deploy {main.name} again"]
+    from scheduler.main_volumes import sharing_obstacle
+
+    app, what = process.name, f"it does not see the volumes of {main.name}"
+    if "volumes" in dict(process.stored):
+        return []
+    if process.volumes:
+        cure = f"export its volumes, run `freecloud apps remove {app}` and `freecloud apps purge {app}`, and deploy"
+        return [f"{what}, because it has data of its own; to change that, {cure}"]
+    if why := sharing_obstacle(state, process, main):
+        return [f"{what}, because {why}; if it does not need them, run `freecloud apps set {app} 'volumes={{}}'`"]
+    return [f"{what}; deploy {main.name} again once all nodes are upgraded"]

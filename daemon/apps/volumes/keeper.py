@@ -1,13 +1,15 @@
 """Gives volumes to the data that a process app has written in its replica's folder on this node.
 
 The volumes are added to the app's stored releases, so that a rollback has them too. The replica then starts again in
-its own folder, and creates them from its files as it creates any new volume.
+its own folder, and creates them from its files as it creates any new volume. The data of a process that uses its
+main app's volumes gets a further one of those.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import replace
 
 import trio
@@ -15,6 +17,7 @@ import trio
 from consensus.ledger.ledger_entries import AmendRelease
 from daemon.apps.volumes.context import LEDGER_S
 from daemon.apps.volumes.home_node import claim_volumes
+from daemon.apps.volumes.process_files import ask_processes_to_follow
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaHealth
@@ -24,6 +27,7 @@ from scheduler.agent.replica import Replica
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.runner import Runner
 from scheduler.agent.written_files import kept_paths, load_inventory, shipped_folders, written_below, written_files
+from scheduler.main_volumes import with_main_volumes
 from scheduler.manifest.found_volumes import volume_obstacle, with_added
 from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest, encode_manifest
 from scheduler.runtimes.messages import ReplicaPlan
@@ -58,6 +62,9 @@ class Keeper:
             FailedError: The volumes cannot be on this node, the replica does not start with them, or a command of
                 `apps exec` keeps running in it.
         """
+        if replica.plan.uses_main_volumes:
+            async with self._locks[replica.plan.main_app]:
+                return await self._keep_of_process(replica)
         app = replica.plan.app
         async with self._locks[app]:
             if not self._must_attach(replica):
@@ -92,18 +99,21 @@ class Keeper:
             return []
         added = await self._volumes_for(data, plan, folder, plan.volumes)
         await self._amend(plan, added)
-        await replica.restart_in_place()
+        for each in (*self._main_replicas(plan), replica):
+            await each.restart_in_place()
         return added
 
     async def link_databases(self, replica: Replica) -> None:
         """Restart a replica that has created a SQLite database in a `writes` volume, which makes that a link."""
-        if await self._attachments().has_unlinked_database(replica.plan.app):
+        if await self._attachments().has_unlinked_database(replica.plan):
             async with replica.commands.excluded():
                 await replica.restart_in_place()
                 await self._wait_until_started(replica)
 
     async def keep_ended(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> tuple[VolumeSpec, ...]:
         """Put the data of a replica that has ended into volumes. Return all that now hold files of its folder."""
+        if plan.uses_main_volumes:
+            return await self._keep_ended_process(plan, folder, data)
         await self.claim_home(plan.app, data)
         manifest, record = self._manifest(plan.app), self._core.ledger.state.volumes.apps.get(plan.app)
         added = await self._volumes_for(data, plan, folder, manifest.volumes)
@@ -122,6 +132,46 @@ class Keeper:
                 await successor.restart_in_place()
         return plan.volumes
 
+    async def _keep_of_process(self, replica: Replica) -> list[VolumeSpec]:
+        data = (await written_files(replica.plan, self._runner.context, replica.folder)).data
+        if not data and not self._must_attach(replica):
+            return []
+        async with replica.commands.excluded():
+            added = await self._add_to_main_app(replica.plan, replica.folder, data)
+            await self.attach(replica)
+        return added
+
+    async def _keep_ended_process(
+        self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]
+    ) -> tuple[VolumeSpec, ...]:
+        await self._add_to_main_app(plan, folder, data)
+        present = with_main_volumes(self._core.ledger.state, plan)
+        if not present.volumes:
+            return plan.volumes
+        sandbox = self._runner.context.sandbox
+        await trio.to_thread.run_sync(replica_files.make_folder, folder, sandbox, replica_files.user_of(present))
+        await self._attachments().take_over(present, folder.work)
+        return present.volumes
+
+    async def _add_to_main_app(self, plan: ReplicaPlan, folder: ReplicaFolder, data: Sequence[str]) -> list[VolumeSpec]:
+        """Add volumes for the data of a process. They start with the main replica's files."""
+        if not (present := with_main_volumes(self._core.ledger.state, plan).volumes):
+            return []  # the owner has given up the app's data
+        added = await self._volumes_for(data, plan, folder, present)
+        async with AsyncExitStack() as commands:
+            for replica in self._main_replicas(plan):
+                if added or self._must_attach(replica):
+                    await commands.enter_async_context(replica.commands.excluded())
+            if added:
+                await self.claim_home(plan.main_app, data)
+                await self._amend(plan, added)
+            for replica in self._main_replicas(plan):
+                await self.attach(replica)
+        return added
+
+    def _main_replicas(self, plan: ReplicaPlan) -> list[Replica]:
+        return [each for each in self._runner.replicas() if each.plan.app == plan.main_app and not each.retiring]
+
     async def _has_first_files(self, spec: VolumeSpec, plan: ReplicaPlan, folder: ReplicaFolder) -> bool:
         record = self._core.ledger.state.volumes.apps.get(plan.app)
         if (record is not None and record.volume(spec.name) is not None) or not folder.work.exists():
@@ -138,7 +188,7 @@ class Keeper:
     ) -> list[VolumeSpec]:
         if not data:
             return []
-        record = self._core.ledger.state.volumes.apps.get(plan.app)
+        record = self._core.ledger.state.volumes.apps.get(plan.volume_app or plan.app)
         names = [] if record is None else [each.name for each in record.volumes]
         shipped = shipped_folders(await load_inventory(plan, self._runner.context, folder))
         shares = [each.path for each in plan.folders]
@@ -150,14 +200,17 @@ class Keeper:
 
     async def _amend(self, plan: ReplicaPlan, added: Sequence[VolumeSpec]) -> None:
         """Add volumes to the releases that run or can run with them. The replica's own comes last."""
-        ledger, app = self._core.ledger, plan.app
+        ledger, app = self._core.ledger, plan.volume_app or plan.app
+        running = plan.release if app == plan.app else 0
         numbers = [number for name, number in ledger.state.releases if name == app]
-        for number in sorted(numbers, key=lambda each: each == plan.release):
+        for number in sorted(numbers, key=lambda each: each == running):
             release, known = ledger.state.releases.get((app, number)), ledger.state.apps.get(app)
             if release is None or known is None:
                 continue
             manifest = decode_manifest(release.manifest)
-            is_in_use = number in (plan.release, known.current)
+            is_in_use = number in (running, known.current)
+            if manifest.uses_main_volumes:
+                continue
             if manifest.container is not None or (volume_obstacle(manifest, 1) and not is_in_use):
                 continue
             amended = encode_manifest(with_added(manifest, added))
@@ -166,6 +219,7 @@ class Keeper:
             await ledger.wait_index(committed.index, deadline=deadline)
         for spec in added:
             self._core.events.add("volume.added", describe(app, spec))
+        await ask_processes_to_follow(self._core, app)
 
     async def attach(self, replica: Replica) -> None:
         """Restart a replica whose release has gained volumes, and wait until those exist."""

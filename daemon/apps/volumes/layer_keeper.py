@@ -21,6 +21,7 @@ from consensus.ledger.records import Release
 from daemon.apps.volumes.context import LEDGER_S
 from daemon.apps.volumes.keeper import Keeper
 from daemon.apps.volumes.messages import KeepLayer, LayerFiles
+from daemon.apps.volumes.process_files import ask_processes_to_follow
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaRemark
@@ -150,6 +151,7 @@ class LayerKeeper:
         sentences = [explain(mount) for mount in mounts]
         for sentence in sentences:
             self._core.events.add("volume.added", sentence)
+        await ask_processes_to_follow(self._core, app)
         return sentences
 
     @asynccontextmanager

@@ -18,13 +18,14 @@ Borrowers = Mapping[str, Mapping[str, frozenset[str]]]
 
 
 def borrowers_in(view: ClusterView) -> Borrowers:
-    """Collect the `mounts` of all current releases, and of those that still serve."""
+    """Collect the `mounts` of all current releases, and of those that still serve. A process mounts all volumes."""
     found: dict[str, dict[str, frozenset[str]]] = {}
     for name in sorted(view.apps):
         for manifest in _manifests(view, name):
             if manifest.volume_app not in ("", name):
                 apps = found.setdefault(manifest.volume_app, {})
-                apps[name] = apps.get(name, frozenset()) | manifest.volume_names
+                stating = _manifests(view, manifest.main_app) if manifest.uses_main_volumes else [manifest]
+                apps[name] = apps.get(name, frozenset()).union(*(each.volume_names for each in stating))
     return found
 
 
@@ -40,7 +41,9 @@ def running_users(view: ClusterView, owner: str) -> list[str]:
 
 def check_sharing(view: ClusterView, manifest: Manifest) -> None:
     """Refuse a release that would share volumes with a process app, or with an app of another project."""
-    if manifest.volume_app not in ("", manifest.name):
+    if manifest.uses_main_volumes:
+        _check_one_replica(manifest)
+    elif manifest.volume_app not in ("", manifest.name):
         owner = _current(view, manifest.volume_app)
         if owner is not None and (why := _obstacle(owner, manifest)):
             raise RefusedError(
@@ -60,7 +63,19 @@ def check_sharing(view: ClusterView, manifest: Manifest) -> None:
             )
 
 
+def _check_one_replica(process: Manifest) -> None:
+    if max(process.replicas, process.autoscale.max if process.autoscale else 0) > 1:
+        raise RefusedError(
+            f"{process.name} cannot have more than one replica",
+            why=f"it uses the volumes of {process.main_app}",
+            hint=f"`freecloud apps set {process.name} 'volumes={{}}'` runs it without them",
+            code="volume.not-shared",
+        )
+
+
 def _obstacle(owner: Manifest, borrower: Manifest) -> str:
+    if borrower.uses_main_volumes:
+        return ""
     assert borrower.container is not None
     if owner.container is None:
         return f"{owner.name} is not a container"

@@ -18,6 +18,7 @@ from daemon.apps.packages.programs import Programs
 from daemon.apps.volumes import replica_files
 from daemon.apps.volumes.context import UserIndex, VolumeContext
 from daemon.apps.volumes.driver import AppDriver
+from daemon.apps.volumes.process_files import ProcessFiles
 from daemon.apps.volumes.repositories import Repositories
 from daemon.cluster.core import NodeCore
 from mesh.backoff import Backoff
@@ -65,6 +66,7 @@ class VolumeNode:
         wait = self.context.waiter()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_tidy)
+            nursery.start_soon(ProcessFiles(self.context).run)
             while True:
                 wanted = self._apps_here()
                 for app in wanted - self._drivers.keys():

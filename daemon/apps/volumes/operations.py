@@ -123,7 +123,7 @@ class Operations:
         context = self._context
         keeper = Keeper(context.core, context.runner, lambda: context.attachments)
         for replica in context.runner.replicas():
-            if replica.plan.app != self._app or replica.retiring or not replica.plan.volumes:
+            if replica.plan.volume_app != self._app or replica.retiring or not replica.plan.volumes:
                 continue
             if added := await keeper.keep_stopped(replica):
                 raise FailedError(f"during the move, {describe(self._app, added[0])}", hint="move the volumes again")

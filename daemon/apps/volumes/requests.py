@@ -220,8 +220,11 @@ def plan_removal(view: ClusterView, app: str, name: str | None) -> RemoveVolumes
     name = choose_name(app, [volume.name for volume in record.volumes], name)
     what = f"cannot delete the volume {app}/{name}"
     for other, names in borrowers_of(view, app).items():
-        if name in names:
+        is_process = (current := view.manifest_of(other, view.apps[other].current)) is not None and current.main_app
+        if name in names and not (is_process and view.is_stopped(other)):
             hint = f"first remove {other}, or deploy it without this mount"
+            if is_process:
+                hint = f"first stop {app} and {other}, remove {app}, or deploy it without this volume"
             raise RefusedError(what, why=f"{other} mounts it", hint=hint, code="volume.in-use")
     if name in specs_of(view, app) and not view.is_stopped(app):
         hint = f"first run `freecloud apps stop {app}`, remove the app, or deploy it without this volume"
@@ -229,7 +232,13 @@ def plan_removal(view: ClusterView, app: str, name: str | None) -> RemoveVolumes
     releases = {(each.app, each.release) for each in view.assignments.values()}
     for user, release in releases | {(run.app, run.release) for run in view.active_runs()}:
         manifest = view.manifest_of(user, release)
-        if user == app if manifest is None else manifest.volume_app == app and name in manifest.volume_names:
+        if manifest is None:
+            is_using = user == app
+        elif manifest.uses_main_volumes:
+            is_using = manifest.volume_app == app and name in specs_of(view, app)
+        else:
+            is_using = manifest.volume_app == app and name in manifest.volume_names
+        if is_using:
             why = "a replica or a job that uses it has not ended yet"
             raise RefusedError(what, why=why, hint="try again when it has", code="volume.in-use")
     return RemoveVolumes(app, record.epoch, (name,))

@@ -107,8 +107,8 @@ class VolumeService:
         """See `scheduler.agent.context.Volumes`."""
         from scheduler.volumes.attachments import AttachRequest
 
-        if role == "one-off" and any(each.is_merged or each.is_found for each in plan.volumes):
-            await self.written.before_one_off(plan.app)
+        if role != "exec" and any(each.is_merged or each.is_found for each in plan.volumes):
+            await self.written.link_databases(plan, role)
         request = AttachRequest(plan, role, work, run_folder, run_id, on_wait)
         async with self._node.context.attachments.attach(request) as with_volumes:
             yield with_volumes

@@ -18,6 +18,7 @@ from gossip.record import ReplicaHealth
 from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError, UpgradeNeeded
 from mesh.faults import Isolation
 from mesh.rpc.server import Caller, RpcServer
+from scheduler.agent.context import RunRole
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.runner import Runner
 from scheduler.manifest.manifest import STATIC, Manifest, VolumeSpec, decode_manifest
@@ -140,8 +141,8 @@ class WrittenData:
         from scheduler.agent.written_files import written_files
 
         if any(each.is_merged or each.is_file or each.is_found for each in plan.volumes):
-            await self._attachments().collect(plan.app)  # unlike `release`, it fails if a file has not been collected
-        record = self._core.ledger.state.volumes.apps.get(plan.app)
+            await self._attachments().collect(plan.volume_app)  # unlike `release`, it fails if a file is not collected
+        record = self._core.ledger.state.volumes.apps.get(plan.volume_app)
         created = [each for each in plan.volumes if record is not None and record.volume(each.name) is not None]
         plan = replace(plan, volumes=tuple(created))
         assignment = self._core.ledger.state.assignments.get(plan.replica_id)
@@ -155,10 +156,11 @@ class WrittenData:
             self._core.events.add("volume.failed", f"cannot keep the files of {plan.replica_id} in a volume: {error}")
         return plan.volumes
 
-    async def before_one_off(self, app: str) -> None:
-        """Make the SQLite databases of an app's replica safe to open from another folder."""
+    async def link_databases(self, plan: ReplicaPlan, role: RunRole) -> None:
+        """Make the SQLite databases of the replicas on a run's volumes safe to open from that run's folder."""
         for replica in self._runner.replicas():
-            if replica.plan.app == app and not replica.retiring:
+            is_predecessor = role == "replica" and replica.plan.app == plan.app
+            if replica.plan.volume_app == plan.volume_app and not is_predecessor and not replica.retiring:
                 await self._keeper.link_databases(replica)
 
     async def run(self) -> None:
@@ -264,7 +266,7 @@ class WrittenData:
         if not request.may_keep:
             return _listed((await written_files(replica.plan, self._runner.context, replica.folder)).data)
         added = await self._keeper.keep(replica, request.wanted)
-        return KeptFiles(added=tuple(describe(replica.plan.app, each) for each in added))
+        return KeptFiles(added=tuple(describe(replica.plan.volume_app or replica.plan.app, each) for each in added))
 
 
 def _listed(data: Sequence[str]) -> KeptFiles:

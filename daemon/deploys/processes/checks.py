@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 
+from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.process_manifests import is_related, process_files
@@ -20,7 +21,9 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, ManifestError, UsageError
 from scheduler.detached_data import detached_data
 from scheduler.ingress.guarded_apps import settings_after_rollback
+from scheduler.main_volumes import needs_main_volumes, sharing_obstacle, should_use_main_volumes
 from scheduler.manifest.app_yaml import AppYaml
+from scheduler.manifest.detected_volumes import is_detected
 from scheduler.manifest.drafts import Draft, draft_process
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
 
@@ -65,9 +68,30 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
             checked.notices.append(f"{app} becomes a process of {main.name}, and keeps its own secrets")
             if FOLLOW + app in state.secrets:
                 checked.notices.append(f"{app} can no longer deploy by itself; run `freecloud git unfollow {app}`")
-        if app not in known and main.volumes:
-            checked.notices.append(f"{app} does not see the volumes of {main.name}; share data through a database")
+        check_sees_data(state, process.manifest, main)
+        if process.manifest.uses_main_volumes and not uses_main_volumes(state, app):
+            checked.notices.append(f"{app} sees the volumes of {main.name}, and runs as one replica on their node")
     return checked
+
+
+def uses_main_volumes(state: LedgerState, app: str) -> bool:
+    return app in state.apps and decode_manifest(current_release(state, app).manifest).uses_main_volumes
+
+
+def check_sees_data(state: LedgerState, process: Manifest, main: Manifest) -> None:
+    """Refuse a process that would run on its own copy of data for which the owner has not chosen the volume."""
+    paths = [each.path for each in main.volumes if each.is_found or is_detected(each)]
+    if not paths or not needs_main_volumes(process, main):
+        return
+    if why := sharing_obstacle(state, process, main):
+        raise UsageError(
+            f"{process.name} would not see the data of {main.name} in {', '.join(paths)}",
+            why=why,
+            hint="change that, use `database: true` or a bucket, or run both in one command; if it does not need "
+            "these files, give it `volumes: {}` in `processes`, or run "
+            f"`freecloud apps set {process.name} 'volumes={{}}'`",
+            code="app.local-data",
+        )
 
 
 async def plan_processes(
@@ -121,6 +145,8 @@ async def checked_draft(
         raise UsageError(what, why=error.what, hint=error.hint, code=error.stable_code) from error
     if removed is not None and base is removed.release:
         draft = as_successor(services, draft, removed)
+    if should_use_main_volumes(state, draft.manifest, main):
+        draft = replace(draft, manifest=replace(draft.manifest, uses_main_volumes=True))
     await check_draft(services, FOR_PROCESSES.principal, draft)
     origin = Origin(main.origin.commit, main.origin.is_dirty)
     return replace(draft, manifest=replace(draft.manifest, origin=origin, commit=main.commit))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field, replace
+from functools import partial
 
 import trio
 
@@ -20,12 +21,14 @@ from daemon.deploys.steps.releases import FETCH_S, release_one_app
 from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.written_data import keep_layer_data
 from daemon.deploys.views.rollbacks import kept_warnings
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, NoQuorumError, OutcomeUnknown
 from mesh.rpc.failures import sole_error
+from scheduler.main_volumes import should_use_main_volumes
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.manifest import decode_manifest
@@ -131,11 +134,10 @@ class Following:
         return last
 
     async def _follow(self, app: str, file: AppYaml, emit: Emit[DeployLine]) -> None:
-        services, main = self._services, self._release
-        state = services.ledger.state
+        services, state = self._services, self._services.ledger.state
         known = state.apps.get(app)
         earlier = None if known is None else state.releases.get((app, known.previous_stable))
-        if known and known.state is not ReleaseState.FAILED and is_up_to_date(current_release(state, app), main):
+        if known and known.state is not ReleaseState.FAILED and self._is_up_to_date(current_release(state, app)):
             if known.state is ReleaseState.ROLLING:
                 await follow_release(services, app, known.current, emit)
         elif known and earlier and earlier.number != known.current and self._may_return_to(earlier):
@@ -148,8 +150,16 @@ class Following:
             await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
             await follow_release(services, app, services.ledger.state.apps[app].current, emit)
 
+    def _is_up_to_date(self, release: Release) -> bool:
+        return is_up_to_date(release, self._release) and self._has_right_volumes(release)
+
     def _may_return_to(self, release: Release) -> bool:
-        return release.created_ms >= self._release.created_ms and matches(release, self._release)
+        is_later = release.created_ms >= self._release.created_ms
+        return is_later and matches(release, self._release) and self._has_right_volumes(release)
+
+    def _has_right_volumes(self, release: Release) -> bool:
+        process, state = decode_manifest(release.manifest), self._services.ledger.state
+        return process.uses_main_volumes == should_use_main_volumes(state, process, self._manifest)
 
     def _is_newly_listed(self, app: str) -> bool:
         """Check whether the process was stopped because the main app's previous release did not list it."""
@@ -172,11 +182,13 @@ class Following:
         with services.bundles.holding(bundle):
             await services.scheduler.fetch_source(bundle, deadline=deadline_in(FETCH_S))
             draft, images = await make_draft(), image_digests(self._manifest)
+            if draft.manifest.uses_main_volumes and await keep_layer_data(services, app, may_detach=True):
+                draft = await make_draft()  # a container with data of its own has now got a volume for that
             name = self._manifest.origin.deployed_by or FOR_PROCESSES.principal.name
             caller = replace(FOR_PROCESSES, principal=replace(FOR_PROCESSES.principal, name=name))
-            await release_one_app(
-                services, caller, draft, make_draft, emit, bundle=bundle, stored=images, front_page=""
-            )
+            release = partial(release_one_app, bundle=bundle, stored=images, front_page="")
+            # The release of the main app has taken the snapshot of its volumes.
+            await release(services, caller, draft, make_draft, emit, has_snapshot=draft.manifest.uses_main_volumes)
 
     async def _retire(self, app: str) -> None:
         """Stop a process that the release does not list. A rollback returns one that was a separate app to that."""

@@ -9,13 +9,14 @@ from daemon.apps.projects.processes import current_release, process_apps
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
-from daemon.deploys.processes.checks import CheckedProcesses, check_processes
+from daemon.deploys.processes.checks import CheckedProcesses, check_processes, uses_main_volumes
 from daemon.deploys.processes.following import Followed, Following
 from daemon.deploys.processes.unfinished import Unfinished, read_unfinished, write_unfinished
 from daemon.deploys.projects.checkpoints import Saved, lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.rollouts import deploy_line, follow_release, pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.deploys.steps.written_data import keep_layer_data
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
@@ -70,6 +71,7 @@ class GroupRelease:
         services.scheduler.check(draft.manifest)
         checked = await check_processes(services, self._caller.principal, draft)
         require_consent(self._caller, [*detached_data(services.ledger.state, draft), *checked.detached])
+        await self._keep_layers(checked)
         if draft.joining is not None:
             await self._drop_repeated_secrets(draft.joining.app)
         if notices := [*checked.notices, *self._own_secret_notices(checked)]:
@@ -86,6 +88,12 @@ class GroupRelease:
         if result.failure is not None:
             return await self._failure_line(last, result, record, saved)
         return await self._success_line(last, result, saved, draft.joining.app if draft.joining else main)
+
+    async def _keep_layers(self, checked: CheckedProcesses) -> None:
+        """Refuse to leave behind what a container has written outside the volumes of its main app."""
+        for app, process in checked.drafts.items():
+            if uses_main_volumes(self._services.ledger.state, app):
+                await keep_layer_data(self._services, app, process.manifest, may_detach=self._caller.may_detach_data)
 
     async def _last_line_of(self, produce: Callable[[Emit[DeployLine]], Awaitable[None]]) -> DeployLine:
         """Pass on the progress of a rollout, and hold back its outcome."""

@@ -256,10 +256,9 @@ def test_a_database_outside_the_apps_folder_gets_no_volume():
         assert found.manifest.volumes == () and f"at {path}, and a volume cannot have that path" in found.warnings[0]
 
 
-def test_further_processes_are_told_that_they_do_not_see_the_data():
+def test_an_app_with_further_processes_gets_its_volume_without_a_warning():
     found = searched(python("sqlite3.connect('a.db')"), RUN + "processes: {worker: python work.py}")
-    assert shown(found.manifest) == ["a.db"]
-    assert "(worker) do not see a.db" in found.warnings[0]
+    assert (shown(found.manifest), found.warnings) == (["a.db"], [])
 
 
 NOTES = python("sqlite3.connect('data/a.db')")

@@ -6,9 +6,11 @@ import shutil
 import sqlite3
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from daemon.apps.volumes.process_files import exchange_files
 from mesh.errors import UsageError
 from scheduler.agent.written_files import write_inventory
 from scheduler.manifest.found_volumes import inherit_volumes, with_added
@@ -17,6 +19,7 @@ from scheduler.manifest.manifest_reader import parse
 from scheduler.volumes import first_files, links
 from scheduler.volumes.choice import can_take_over, volumes_for
 from scheduler.volumes.merged import MergedVolume
+from scheduler.volumes.run_files import VolumeRun
 
 RELEASE = {"app.py": "code", "static/site.css": "style", "posts.json": "[]"}
 
@@ -121,6 +124,36 @@ def crashed_database(path):
 def rows(path):
     with closing(sqlite3.connect(path)) as db:
         return db.execute("SELECT n FROM t").fetchall()
+
+
+def test_the_main_app_keeps_the_name_of_a_database_that_a_process_has_created_too(tmp_path, content):
+    with closing(sqlite3.connect((server := replica(tmp_path, "server")) / "app.db")) as db:
+        db.execute("CREATE TABLE t (n)")
+    crashed_database((worker := replica(tmp_path, "worker")) / "app.db")
+    start(server, content)
+    (volume := MergedVolume(worker, ".", content, (), is_process=True)).collect(with_deletions=False)
+    volume.provide(is_running=False)
+    (conflict,) = (path for path in content.glob("app.db.conflict-*") if not path.name.endswith("-wal"))
+    assert (rows(server / "app.db"), rows(worker / "app.db"), rows(conflict)) == ([], [], [(1,)])
+
+
+def test_running_replicas_exchange_files_but_no_database_whose_journal_is_elsewhere(tmp_path, content):
+    server, worker = start(replica(tmp_path, "server"), content), start(replica(tmp_path, "worker"), content)
+    runs = [
+        VolumeRun(app, app, "replica", 1, [content.name], str(work), ["."], [], app, merged=["."])
+        for app, work in (("shop-worker", worker), ("", server))
+    ]
+    write(server, {"upload.txt": "server"})
+    write(worker, {"report.txt": "worker"})
+    crashed_database(server / "app.db")
+    for _ in range(2):
+        assert exchange_files(runs, content.parent) == {Path("shop-worker"): [], Path(): ["app.db"]}
+    assert texts(worker) == RELEASE | {"upload.txt": "server", "report.txt": "worker"}
+    assert (server / "report.txt").read_text() == "worker"
+    start(server, content)
+    (server / "upload.txt").unlink()
+    exchange_files(runs, content.parent)
+    assert rows(worker / "app.db") == [(1,)] and not (worker / "upload.txt").exists()
 
 
 def test_a_database_becomes_a_link_with_its_journal_and_survives_a_rename(tmp_path, content):

@@ -12,10 +12,13 @@ from pathlib import Path
 import pytest
 
 from bench.meshes import scratch
+from tests.e2e import images
 from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.scribe_app import Scribe
+from tests.e2e.scribe_container import ContainerScribe
 from tests.tiers import sized
 from tests.tools.restic import require_restic
+from tests.unit.scheduler_runtime.targets import require_own_network
 
 pytestmark = pytest.mark.deadline(3000)
 
@@ -230,3 +233,19 @@ def test_an_app_keeps_a_first_write_that_comes_after_its_successor_is_placed(see
         owner = Owner(mesh, Scribe(mesh.nodes[0], tmp_path, "scribe"), seed, VOLUMES[seed // 2 % 2])
         owner.run(operation, may_begin=lambda: len(owner.shown()["placed"]) > 1)
         owner.run(Owner.restart)
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))
+@pytest.mark.parametrize("seed", seeds()[:2])
+def test_a_container_keeps_every_acknowledged_write_in_its_volume(seed: int, tmp_path: Path) -> None:
+    require_own_network()
+    require_restic()
+    changes_volumes = (Owner.deploy, Owner.deploy_broken_code, Owner.change_setting)
+    operations = [set_variable, *(each for each in OPERATIONS if each not in changes_volumes)]
+    with scratch() as folder, cluster(folder) as mesh:
+        mesh.start(2 if seed % 2 else 1)
+        owner = Owner(mesh, ContainerScribe(mesh.nodes[0], tmp_path, "scribe"), seed, "volumes: {data: /data}")
+        for operation in owner.rng.sample(operations, len(operations)):
+            owner.run(operation)
+        assert owner.visitor.rows

@@ -77,6 +77,8 @@ else:
 class Scribe:
     """One such app: its project folder, and the node through which it is deployed and asked."""
 
+    prefix = ""
+
     def __init__(self, node, parent: Path, name: str) -> None:
         self.node, self.name, self.folder = node, name, parent / name
 
@@ -97,12 +99,12 @@ class Scribe:
         return self.must("deploy", self.folder)
 
     def ask(self, verb: str, path: str = "", text: str = ""):
-        return ask(self.node, self.name, _target(verb, path, text))
+        return ask(self.node, self.name, self._target(verb, path, text))
 
     def ask_once(self, verb: str, path: str = "", text: str = ""):
         """Return the answer, or None if the request has failed. It may then have had its effect or not."""
         try:
-            status, _, body = self.node.get(self.name, _target(verb, path, text), timeout=120)
+            status, _, body = self.node.get(self.name, self._target(verb, path, text), timeout=120)
         except (OSError, HTTPException):
             return None
         return json.loads(body) if status == 200 else None
@@ -112,6 +114,5 @@ class Scribe:
         listed = self.node.client.get("/v1/volumes")["volumes"]
         return {each["name"]: each["path"] for each in listed if each["app"] == self.name}
 
-
-def _target(verb: str, path: str, text: str) -> str:
-    return f"/{verb}?{urlencode({'path': path, 'text': text})}"
+    def _target(self, verb: str, path: str, text: str) -> str:
+        return f"{self.prefix}/{verb}?{urlencode({'path': path, 'text': text})}"

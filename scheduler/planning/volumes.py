@@ -171,7 +171,10 @@ class VolumePlanner:
             elif view.is_gone(record.node):
                 self._fail_over(record)
             elif member.status is MemberStatus.DRAINING and not is_stopping(member):
-                self._begin(record, OperationKind.MOVE)
+                if _has_ending_replica(view, record):
+                    self._note(record, "move the volumes once an earlier replica has ended")
+                else:
+                    self._begin(record, OperationKind.MOVE)
         return Plan(tuple(self._entries), tuple(self._reasons), self._next_check_s)
 
     def _abort_reason(self, record: AppVolumes, operation: VolumeOperation) -> str:
@@ -229,6 +232,13 @@ class VolumePlanner:
 
     def _note(self, record: AppVolumes, text: str) -> None:
         self._reasons.append(Reason(record.app, text))
+
+
+def _has_ending_replica(view: ClusterView, record: AppVolumes) -> bool:
+    """Return whether the volumes' node still reports an unassigned replica, whose end may put files into them."""
+    facts = view.gossip.get(record.node)
+    reports = () if facts is None or facts.record is None else facts.record.replicas
+    return any(each.app == record.app and each.replica_id not in view.assignments for each in reports)
 
 
 def _stops_when_cut_off(view: ClusterView, assignment: Assignment) -> bool:

@@ -10,8 +10,18 @@ from pathlib import PurePosixPath
 
 from daemon.apps.detection.image_layout import image_layout
 from daemon.apps.detection.languages import COMMANDS, PACKAGE_FILES
-from daemon.apps.detection.local_data import UPLOADS, LocalData, Place, Runtime, Search, start_folder, with_scripts
+from daemon.apps.detection.local_data import (
+    SQLITE,
+    UPLOADS,
+    LocalData,
+    Place,
+    Runtime,
+    Search,
+    start_folder,
+    with_scripts,
+)
 from daemon.apps.detection.project import Project
+from scheduler.agent import file_kinds
 from scheduler.manifest.detected_volumes import has_mount_in
 from scheduler.manifest.image_volumes import mounted_paths
 from scheduler.manifest.manifest import AppKind, Manifest, VolumeSpec
@@ -53,6 +63,10 @@ class Folders(ABC):
     @abstractmethod
     def is_lost(self, place: Place) -> bool:
         """Return whether the app can certainly write to a place without a volume, and would lose that."""
+
+    def is_left_to_node(self, data: LocalData, place: Place) -> bool:
+        """Return whether the app's node will give a volume to the data at a place, once the app has written it."""
+        return False
 
 
 class ProcessFolders(Folders):
@@ -149,6 +163,19 @@ class ImageFolders(Folders):
         assert self._layout is not None
         # The entrypoint of an image with volumes may link the data into them.
         return not self._layout.volumes and not self._manifest.volume_app and not self._manifest.folders
+
+    def is_left_to_node(self, data: LocalData, place: Place) -> bool:
+        """See `scheduler.volumes.layer_data`. It can take other files for the output of the container's start."""
+        assert self._layout is not None
+        workdir = self._layout.workdir
+        if self._manifest.volume_app not in ("", self._manifest.name) or not _is_below(place.path, [workdir]):
+            return False
+        if workdir == "/" or _is_below(workdir, MEMORY_FOLDERS):
+            return False
+        path = posixpath.relpath(place.path, workdir)
+        if place.is_folder:
+            return file_kinds.is_among_uploads(f"{path}/") and not file_kinds.is_disposable(f"{path}/")
+        return data.title == SQLITE and not file_kinds.is_disposable(path)
 
 
 def _runtime(manifest: Manifest, command: str, variables: Mapping[str, str | None]) -> Runtime:

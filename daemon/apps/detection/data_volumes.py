@@ -69,7 +69,10 @@ def with_data_volumes(project: Project, manifest: Manifest, secrets: Mapping[str
         if folders.is_kept(result.manifest, place):
             continue
         spec = folders.volume_for(result.manifest, data, place)
-        if spec is None:
+        if spec is None and folders.is_left_to_node(data, place):
+            result.changes.append(f"keep {_shown(place)} in a volume once the app has written it, because {_use(data)}")
+            added.append(_shown(place))
+        elif spec is None:
             result.warnings.extend(_check_unkept(manifest, folders, data, place))
         elif len(result.manifest.volumes) < ADDED_MAX:
             result = _with_volume(result, spec, data)

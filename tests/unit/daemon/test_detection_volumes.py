@@ -311,10 +311,22 @@ def test_a_folder_for_data_in_a_container_gets_a_volume(files, expected):
 
 
 @pytest.mark.parametrize(
-    "files",
-    [docker("sqlite3.connect('a.db')"), docker("sqlite3.connect('/data/a.db')", "COPY words.txt /data/")],
+    ("files", "path"),
+    [
+        (docker("sqlite3.connect('a.db')"), "/app/a.db"),
+        ({**docker("UPLOAD_DIR = 'static/uploads'"), "static/uploads/sample.png": ""}, "/app/static/uploads/"),
+    ],
 )
-def test_a_container_with_a_database_among_other_files_is_refused_unless_it_states_volumes(files):
+def test_a_containers_data_beside_its_code_is_left_to_its_node_if_it_has_one_replica(files, path):
+    found = searched(files, "dockerfile: true")
+    assert (found.manifest.volumes, found.warnings) == ((), [])
+    assert f"keep {path} in a volume" in found.changes[0]
+    with pytest.raises(UsageError, match="one writer"):
+        searched(files, "dockerfile: true", replicas=2)
+
+
+def test_a_container_with_a_database_among_other_files_is_refused_unless_it_states_volumes():
+    files = docker("sqlite3.connect('/data/a.db')", "COPY words.txt /data/")
     with pytest.raises(UsageError, match=r"a\.db") as refusal:
         searched(files, "dockerfile: true")
     assert "a folder of its own" in refusal.value.hint

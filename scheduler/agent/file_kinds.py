@@ -39,7 +39,11 @@ _DOCUMENT = re.compile(r"(.*/)?(logs?|sessions)/.+\.(jsonl?|[ct]sv|md|ya?ml|xlsx
 _USERS_FILE = re.compile(r"(.*[/_-])?(upload(s|ed)?|attachments)([_-]\w+)?/.+", re.IGNORECASE)
 _DATABASE = re.compile(r".*\.(db3?|s3db|sqlite3?|duckdb|mdb|rdb|aof|nedb)", re.IGNORECASE)
 _RECORDS = re.compile(
-    r".*\.(jsonl?|ndjson|[ct]sv|txt|md|ya?ml|xml|xlsx|pkl|pickle|dat|png|jpe?g|gif|webp|pdf)|[^.]+", re.IGNORECASE
+    r"""
+    .*\.(jsonl?|ndjson|[ct]sv|txt|md|ya?ml|xml|pkl|pickle|dat|pdf|(doc|xls|ppt)x?|od[tsp]|epub|zip)
+    | .*\.(png|jpe?g|gif|webp|avif|heic|mp[34]|m4a|wav|ogg|flac|webm|mov) | [^.]+
+    """,
+    re.VERBOSE | re.IGNORECASE,
 )
 _COMPILED = re.compile(r".*\.([cm]?js|css|map|mo|py|so|node|wasm)(\.gz|\.br)?")
 _ASSET_FOLDER = re.compile(r".*static.*|_?site|assets|build|dist|gen|generated|out|public|www", re.IGNORECASE)

@@ -166,6 +166,20 @@ def test_several_replicas_with_data_stop_a_deploy_and_caches_do_not(node: Daemon
 
 
 @pytest.mark.nightly
+def test_status_names_the_data_of_several_replicas(node: Daemon, tmp_path: Path) -> None:
+    app = Scribe(node, tmp_path, "twins")
+    app.deploy("replicas: 2")
+    app.ask("put", "pictures/cat.png", "cat")
+
+    def is_named() -> bool:
+        return "such as pictures/cat.png" in app.command("status").err
+
+    wait_until("status names the file", is_named, limit_s=360, poll_s=2)
+    app.must("apps", "set", "twins", "volumes={}")
+    assert not is_named()
+
+
+@pytest.mark.nightly
 def test_a_stop_keeps_the_data_for_the_next_release(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "stopped")
     app.deploy()

@@ -52,6 +52,7 @@ class WrittenData:
         self._loaded: Keeper | None = None
         self._layer_keeper: LayerKeeper | None = None
         self._failures: dict[str, str] = {}  # the last one of the regular look, by replica
+        self._unkept: dict[str, str] = {}  # a file with data, by replica, for apps that have several
         server.register(KEEP_FILES, self._serve)
 
     @property
@@ -175,6 +176,8 @@ class WrittenData:
             for replica in replicas:
                 with Isolation(f"looking at the folder of {replica.plan.replica_id}"), suppress(UpgradeNeeded):
                     has_restarted |= await self._look_at(replica)
+            with Isolation("looking at the folders of apps with several replicas"):
+                self._unkept = await self._find_unkept()
             if not has_restarted:
                 pause_s = min(max(LOOK_EVERY_S, (trio.current_time() - began) / LOOK_SHARE_MAX), 5 * LOOK_EVERY_S)
 
@@ -196,9 +199,36 @@ class WrittenData:
         self._failures.pop(replica_id, None)
         return has_added
 
+    async def _find_unkept(self) -> dict[str, str]:
+        """Return a file with data for each replica of a process app that has too many replicas for a volume."""
+        found = {}
+        for replica in self._runner.replicas():
+            if replica.report.health is ReplicaHealth.HEALTHY and self._has_several_replicas(replica.plan.app):
+                from scheduler.agent.written_files import written_files
+
+                if data := (await written_files(replica.plan, self._runner.context, replica.folder)).data:
+                    found[replica.plan.replica_id] = _printable(data[0])
+        return found
+
+    def _has_several_replicas(self, app: str) -> bool:
+        """Return whether that is so for a process app whose owner has not given up its files."""
+        state = self._core.ledger.state
+        if (known := state.apps.get(app)) is None or known.replicas < 2:
+            return False
+        manifest = decode_manifest(state.releases[app, known.current].manifest)
+        return _is_process(manifest) and not manifest.discards_files and manifest.installation is None
+
     def warnings(self) -> list[str]:
         """Return why the regular look could not give a volume to the data of this node's replicas."""
-        return [text for replica_id, text in self._failures.items() if self._runner.replica(replica_id) is not None]
+        texts = [text for replica_id, text in self._failures.items() if self._runner.replica(replica_id) is not None]
+        for replica_id, path in self._unkept.items():
+            replica = self._runner.replica(replica_id)
+            if replica is not None and self._has_several_replicas(app := replica.plan.app):
+                texts.append(
+                    f"replica {replica_id} has data that no volume keeps and no other replica sees, such as {path}; "
+                    f"run `freecloud apps scale {app} --replicas 1`, or set `volumes: {{}}` if the files may go"
+                )
+        return texts
 
     def _is_settled(self, replica: Replica) -> bool:
         app, state = replica.plan.app, self._core.ledger.state

@@ -44,6 +44,7 @@ def layer(tmp_path):
         ("app/seed.db", ""),
         ("app/media/2027/new.png", ""),
         ("app/static/new.png", ""),
+        ("app/static/clip.mp4", ""),
         ("root/app.sqlite", ""),
         ("app/uploads/2027/x.zip", "app/uploads"),
         ("app/instance/app.db", "app/instance"),

@@ -11,7 +11,7 @@ import zipfile
 from contextlib import suppress
 
 from mesh.errors import FreecloudError
-from scheduler.bundles.archive import Limits, inspect, skim
+from scheduler.bundles.archive import Limits, digests, inspect, skim
 
 LIMITS = Limits(entries_max=6, bytes_max=4096)
 NAMES = ("a", "b/c", "b", "../x", "/x", "./d", ".", "a\\b", "x" * 300, "d/" * 40 + "e", "é")
@@ -28,6 +28,9 @@ def sources(raw: bytes) -> None:
         for bytes_of in (lambda path, size_bytes: 0, lambda path, size_bytes: 2):
             file.seek(0)
             skim(file, bytes_of, LIMITS)
+        for is_chosen in (lambda path: False, lambda path: True):
+            file.seek(0)
+            digests(file, is_chosen, LIMITS)
 
 
 def made_up(_: bytes, rng: random.Random) -> bytes:

@@ -31,6 +31,8 @@ _NEVER_UPGRADED = re.compile(rb"(h2c?|h3)(-.*|/.*)?|(https?|tls|websocket)(/.*)?
 _PLAIN_PATH = re.compile(rb"(/[A-Za-z0-9._~%-]+)+")
 _PROXY_HEADER_PREFIXES = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-")
 _NOT_FORWARDED = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forwarded", b"x-real-ip", b"via"}
+_CDN_CACHE_HEADERS = (b"cdn-cache-control", b"surrogate-control", b"edge-control", b"x-accel-expires")
+_SHARED_DIRECTIVES = (b"public", b"private", b"s-maxage")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,7 @@ class Address:
     prefix: bytes = b""  # stripped from the path and sent as X-Forwarded-Prefix
     extra: tuple[tuple[bytes, bytes], ...] = ()  # fields that the relay adds
     cookie: bytes = b""  # a Set-Cookie value that the relay adds to the response
+    is_private: bool = False  # shared caches must not keep the response
 
 
 def passes_upgrade(request: RequestHead) -> bool:
@@ -166,6 +169,18 @@ def prefixed_fields(
     return fields_of(
         with_prefix(_forwarded_response_headers(response), public_prefix(request, endpoints, prefix), hosts)
     )
+
+
+def private_fields(fields: ResponseFields) -> ResponseFields:
+    """Forbid shared caches, such as a CDN, to keep a response (RFC 9111 5.2.2.7). A browser may still keep it."""
+    headers: Headers = []
+    for line in fields.lines.splitlines():
+        name, _, value = line.partition(b": ")
+        if not name.endswith(_CDN_CACHE_HEADERS):  # such as Cloudflare-CDN-Cache-Control
+            headers.append((name, value))
+    directives = [each for each in tokens_of(headers, b"cache-control") if not each.startswith(_SHARED_DIRECTIVES)]
+    others = [header for header in headers if header[0] != b"cache-control"]
+    return replace(fields, lines=encode_lines([*others, (b"cache-control", b", ".join([b"private", *directives]))]))
 
 
 def _forwarded_response_headers(response: ResponseHead) -> Headers:

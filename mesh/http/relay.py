@@ -17,7 +17,15 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.http.disconnects import cancel_on_disconnect
 from mesh.http.exchange import Exchange
-from mesh.http.forwarding import SAFE_METHODS, Address, accepts_upgrade, prefixed_fields, upgrade_headers, upstream_head
+from mesh.http.forwarding import (
+    SAFE_METHODS,
+    Address,
+    accepts_upgrade,
+    prefixed_fields,
+    private_fields,
+    upgrade_headers,
+    upstream_head,
+)
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Signal
@@ -235,12 +243,12 @@ class _RelayAttempt:
         self._began = trio.current_time()
         self._is_sending = False  # the request body is being sent; each write has its own deadline
         self._all_sent = False
-        self._prefix = self._cookie = b""
+        self._address = Address()
         self._client_fault: HttpRefused | PeerGone | None = None
         self.outcome = Outcome(RelayStatus.SERVED)
 
     async def run(self, address: Address) -> None:
-        request, self._prefix, self._cookie = self._exchange.request, address.prefix, address.cookie
+        request, self._address = self._exchange.request, address
         if self._body.small:
             content = await self._body.read_all()
             sent_at, self._upstream.sent_at = self._upstream.sent_at, None
@@ -327,9 +335,11 @@ class _RelayAttempt:
         if head.status == 101:
             await self._proxy_upgraded(head)
             return
-        headers = prefixed_fields(head, exchange.request, exchange.endpoints, self._prefix)
-        if self._cookie:  # on a copy, because equal responses share their fields
-            headers = replace(headers, lines=headers.lines + encode_lines([(b"set-cookie", self._cookie)]))
+        headers = prefixed_fields(head, exchange.request, exchange.endpoints, self._address.prefix)
+        if cookie := self._address.cookie:  # on a copy, because equal responses share their fields
+            headers = replace(headers, lines=headers.lines + encode_lines([(b"set-cookie", cookie)]))
+        if self._address.is_private:
+            headers = private_fields(headers)
         first = self._next_body()
         if first is Signal.NEED_DATA:
             await exchange.start(head.status, headers)
@@ -457,7 +467,7 @@ class _RelayAttempt:
     async def _proxy_upgraded(self, head: ResponseHead) -> None:
         """Forward the 101 response, then copy bytes both ways until both sides finish."""
         self.outcome.upgraded = True
-        cookies = [(b"set-cookie", self._cookie)] if self._cookie else []
+        cookies = [(b"set-cookie", self._address.cookie)] if self._address.cookie else []
         client = await self._exchange.upgrade([*upgrade_headers(head), *cookies])
         was_idle = await proxy_upgraded(
             client,

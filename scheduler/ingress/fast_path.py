@@ -23,7 +23,7 @@ import trio
 
 from mesh.faults import report_logged
 from mesh.http.connection import HttpConnection
-from mesh.http.forwarding import Address, prefixed_fields, upstream_head
+from mesh.http.forwarding import Address, prefixed_fields, private_fields, upstream_head
 from mesh.http.health import HEALTH_TARGET
 from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead
 from mesh.http.relay import REPLAY_BYTES_MAX, Upstream
@@ -122,6 +122,7 @@ class IngressFastPath:
         self._budget.note_request(now)
         self.balancer.begin(target)
         taken = FastPathRequest(self, context, client, endpoints, request, asked, target, now)
+        taken.is_guarded = route.guard is not None
         if route.scaling is not None:
             meter = taken.meter = self.demands.meters[route.name]
             meter.begin(now)
@@ -166,6 +167,7 @@ class FastPathRequest:
         "began",
         "client",
         "context",
+        "is_guarded",
         "meter",
         "request",
         "target",
@@ -194,6 +196,7 @@ class FastPathRequest:
         self.target = target
         self.trace: TraceContext | None = None  # set if the request is sampled
         self.meter: Meter | None = None  # set if the app is autoscaled
+        self.is_guarded = False  # the app has `http.allow`
         self.began = now
         self.at_ms = int(time.time() * 1000)
 
@@ -287,6 +290,8 @@ class FastPathRequest:
 
     def _pass_on(self, stream: ReplicaStream | MuxStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
         fields = prefixed_fields(head, self.request, self._endpoints, self.asked.prefix)
+        if self.is_guarded:
+            fields = private_fields(fields)
         self.client.respond(head.status, fields, body)
         shortcut, stream.on_ready = self._shortcut, None
         if isinstance(stream, ReplicaStream):

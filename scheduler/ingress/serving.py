@@ -63,6 +63,7 @@ class ProxyRequest(IngressResponder):
         self._meter: Meter | None = None  # only an autoscaled app has one
         self._is_counted = False  # the meter counts it as waiting for a response
         self._hold: Hold | None = None
+        self._is_guarded = False  # the app has `http.allow` or `http.password`
         self._token: bytes | None = None  # the value of a sticky app's cookie, b"" if it is missing
 
     @property
@@ -94,6 +95,8 @@ class ProxyRequest(IngressResponder):
 
     def _address(self, asked: AppMatch, target: Target) -> Address:
         address = address_of(asked.prefix, target.assignment_index)
+        if self._is_guarded:
+            address = replace(address, is_private=True)
         if self._token is None or self._token == sticky.token_of(target):
             return address
         return replace(address, cookie=sticky.cookie_for(target, self._request, self._exchange.endpoints, asked.prefix))
@@ -185,6 +188,7 @@ class ProxyRequest(IngressResponder):
         """
         route = self._context.routes.apps.get(self._app)
         http = self._http = route.http if route is not None else None
+        self._is_guarded = route is not None and route.guard is not None
         if http is not None and http.sticky:
             self._token = sticky.token_in(self._request, self._app)
         if self._request.framing is not Framing.NONE and self._taken is None:  # the fast path has checked its own

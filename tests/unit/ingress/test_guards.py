@@ -56,6 +56,31 @@ async def test_the_fast_path_serves_allowed_visitors_and_no_others(taken):  # no
     assert taken, "no request took the fast path"
 
 
+@pytest.mark.parametrize("guard", [ALLOW, PASSWORD])
+@pytest.mark.parametrize(
+    ("sent", "expected"),
+    [
+        ([], b"private"),
+        ([(b"cache-control", b"no-store")], b"private, no-store"),
+        (
+            [(b"Cache-Control", b"Public, max-age=60, s-maxage=9"), (b"Cloudflare-CDN-Cache-Control", b"max-age=9")],
+            b"private, max-age=60",
+        ),
+    ],
+)
+async def test_a_cdn_may_not_keep_the_pages_of_a_restricted_app(guard, sent, expected):
+    async def page(exchange):
+        await exchange.respond(200, [(b"etag", b'"a: b"'), *sent], b"the page")
+
+    async with guarded(guard) as field, ClientConnection(await field.connect()) as connection:
+        await field.replica(field.ingress.routes.apps["shop"].ready[0], page)
+        for _ in range(3):  # later requests take the fast path, unless they need a password
+            await trio.testing.wait_all_tasks_blocked()
+            answer = await ask(connection, "/apps/shop/", x_forwarded_for=OFFICE, authorization=basic("s:é"))
+            assert (answer.headers[b"cache-control"], answer.headers[b"etag"]) == (expected, b'"a: b"')
+            assert b"cloudflare-cdn-cache-control" not in answer.headers
+
+
 async def test_every_request_of_a_connection_needs_the_password_and_the_app_never_gets_it():
     async with guarded(PASSWORD) as field, ClientConnection(await field.connect()) as connection:
         for _ in range(3):

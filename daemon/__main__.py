@@ -69,6 +69,12 @@ def _end(error: FreecloudError, ready: int | None) -> int:
     return EXIT_STATUS[error.kind]
 
 
+def _log_crash(kind: object, error: BaseException, trace: object) -> None:
+    from daemon.base.tasks import format_crash
+
+    sys.stderr.write(f"{format_crash(error)}\n")
+
+
 def _take_hosted_variables() -> HostedStart | None:
     """Read a hosted node's variables and remove them from the environment, so that no child process inherits them."""
     identity, members, standalone = (os.environ.pop(name, "").strip() for name in (IDENTITY, MEMBERS, STANDALONE))
@@ -124,6 +130,7 @@ if __name__ == "__main__":
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         # Until the node handles signals itself, as during a slow join, let Ctrl-C end the process as SIGTERM does.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
+    sys.excepthook = _log_crash
     enable_lazy_methods()
     with container_lifetime():
         sys.exit(main(sys.argv[1:]))

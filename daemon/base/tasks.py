@@ -121,6 +121,11 @@ def failed_check(feature: str, error: Exception) -> str:
     return f"cannot check the state of {feature}: {describe(error)}"
 
 
+def format_crash(error: BaseException) -> str:
+    """Describe the exception that ends the daemon. Messages are left out, because they may quote a name or a secret."""
+    return "\n".join(f"Traceback (most recent call last):\n{_format(leaf)}" for leaf in leaves_of(error))
+
+
 def _format(error: BaseException, causes: int = 3) -> str:
     text = "".join(traceback.format_tb(error.__traceback__)) + describe(error)
     cause = error.__cause__ or error.__context__

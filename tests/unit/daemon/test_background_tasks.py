@@ -1,5 +1,7 @@
 """The supervision of optional background tasks."""
 
+import subprocess
+import sys
 from contextlib import asynccontextmanager
 from itertools import pairwise
 
@@ -109,3 +111,19 @@ async def test_an_exception_that_nobody_would_report_is_not_suppressed():
 def test_a_feature_that_cannot_list_its_warnings_becomes_a_warning():
     [warning] = warnings_of("backups", lambda: {}["record"])
     assert warning.startswith("cannot check the state of backups: KeyError at ")
+
+
+CRASH = """
+import os, runpy, daemon.config.config
+def load_config(*arguments):
+    raise ExceptionGroup("tasks", [KeyError(os.environ["KEY"])])
+daemon.config.config.load_config = load_config
+runpy.run_module("daemon", run_name="__main__")
+"""
+
+
+@pytest.mark.integration
+def test_a_crash_of_the_daemon_logs_no_message(monkeypatch):
+    monkeypatch.setenv("KEY", "taxes/2026.pdf")
+    done = subprocess.run([sys.executable, "-c", CRASH], capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (1, "Traceback (most recent call last):\nKeyError\n")

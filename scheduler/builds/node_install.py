@@ -18,7 +18,14 @@ from scheduler.builds import node_cache
 from scheduler.builds.build_locks import BuildLocks
 from scheduler.builds.fetched_tools import fetch_tool
 from scheduler.builds.lock_source import refresh_id
-from scheduler.builds.node_project import MANAGERS, NodeProject, declared_manager, manager_package, read_node_project
+from scheduler.builds.node_project import (
+    MANAGERS,
+    NodeProject,
+    declared_hash,
+    declared_manager,
+    manager_package,
+    read_node_project,
+)
 from scheduler.builds.node_versions import WRITES_LOCK, NodeList, lists_of_project, locked_install, record_reused
 from scheduler.builds.own_versions import node_version
 from scheduler.builds.programs import SYSTEM_PATH
@@ -34,6 +41,14 @@ cd "./$0" && cp package.json "$TMPDIR/package.original" && cat "$TMPDIR/package.
 "$@"
 status=$?
 cat "$TMPDIR/package.original" >package.json && exit $status
+"""
+
+# Downloads the package $0, checks that its archive has the digest $2 by the algorithm $1, and installs it.
+WITH_HASH = """
+cd "$TMPDIR" && archive=$(npm pack --loglevel=error "$0") && digest=$("$1sum" <"$archive") || exit
+[ "${digest%% *}" = "$2" ] || { echo "error: $0 does not match the hash in package.json's packageManager"; exit 1; }
+shift 2
+exec "$@" "./$archive"
 """
 
 WITH_DEV = {"npm": {"npm_config_include": "dev"}, "pnpm": {"npm_config_production": "false"}, "yarn": {}}
@@ -116,7 +131,10 @@ async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: st
         raise build_error(f"{project.folder / 'package.json'} needs npm, which this node does not have; {_ADD_NODE}")
     package = manager_package(project, manager)
     scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
-    command = ("npm", "install", "--global", "--loglevel=error", *scripts, package, "--prefix")
+    install = ("npm", "install", "--global", "--loglevel=error", *scripts)
+    command = (*install, package, "--prefix")
+    if expected := declared_hash(project, package):
+        command = ("/bin/sh", "-c", WITH_HASH, package, *expected, *install, "--prefix")
     await fetch_tool(workspace, package, command, workspace.install_variables(), version_of=workspace.tools.name)
     if manager == "pnpm":
         # Recent versions would reinstall before each script, because a replica's copy has another path.

@@ -118,6 +118,13 @@ def declared_manager(package: Mapping[str, Any]) -> tuple[str, str]:
     return str(engine.get("name", "")), str(engine.get("version", "")).partition("+")[0]
 
 
+def declared_hash(project: NodeProject, package: str) -> tuple[str, str] | None:
+    """Return the algorithm and the digest that `packageManager` gives for this npm package's archive, if any."""
+    declared, _, suffix = str(project.package.get("packageManager", "")).partition("+")
+    found = re.fullmatch(r"(sha(?:1|224|256|384|512))\.([0-9a-f]+)", suffix)
+    return (found[1], found[2]) if found and declared == package else None
+
+
 def manager_package(project: NodeProject, manager: str) -> str:
     """Return the npm package that provides this manager, with the version or range that the project needs."""
     name, version = declared_manager(project.package)

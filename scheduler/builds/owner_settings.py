@@ -36,6 +36,7 @@ OTHER_INDEXES = (
 NOT_URLS = ("direct", "off", "false", "null")
 PIP_LISTS = ("PIP_FIND_LINKS", "PIP_EXTRA_INDEX_URL", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT")
 PIP_PATHS = ("PIP_INDEX_URL", "PIP_CERT", "PIP_CLIENT_CERT")
+NPM_PUBLIC_HOST = "registry.npmjs.org"
 NPM_PATHS = ("cafile", "certfile", "keyfile", "nodedir")
 
 # These choose where packages and output go, which is the build's business.
@@ -90,7 +91,7 @@ class OwnerSettings:
         for name, value in pip.items():
             if name.removeprefix("PIP_") not in PIP_IGNORED:
                 self._set(name, self._pip_value(name, value))
-        from_files = self._npm_files(environment, node)
+        from_files = self._without_other_logins(self._npm_files(environment, node), environment)
         self.npm = {key: value.strip("\"'") for key, value in (from_files | self.npm).items()}
         lines = [f"{key}={value}\n" for key, value in from_files.items() if value]
         self.environment["NPM_CONFIG_USERCONFIG"] = self._write("npmrc", "".join(lines).encode())
@@ -151,6 +152,26 @@ class OwnerSettings:
                 if key and not key.startswith(("#", ";")):
                     merged[key] = value if equals else "true"
         return {key: self._npm_value(key, value) for key, value in merged.items()}
+
+    def _without_other_logins(self, settings: dict[str, str], environment: Mapping[str, str]) -> dict[str, str]:
+        """Leave out the logins of registries that the node does not install from.
+
+        `npm login` stores a token that can publish the owner's packages, and any dependency's script could read it.
+        """
+        named = {key: url for key, url in (settings | self.npm).items() if key.endswith("registry")}
+        named |= {name: environment[name] for name in OTHER_INDEXES if name in environment}
+        used = set()
+        for key, url in named.items():
+            host = _npm_host(url)
+            if host != NPM_PUBLIC_HOST or key.startswith("@"):  # only a scope's packages can be private there
+                used.add(host)
+        unused = {_npm_host(key) for key in settings if key.startswith("//")} - used
+        for host in sorted(unused):
+            self.notes.append(
+                f"not using this node's npm login for {host}; "
+                f"for private packages, add `@SCOPE:registry=https://{host}/` to the node's .npmrc"
+            )
+        return {key: value for key, value in settings.items() if _npm_host(key) not in unused}
 
     def _npm_value(self, key: str, value: str) -> str:
         option, bare = key.rpartition(":")[2].removesuffix("[]"), value.strip("\"'")
@@ -216,6 +237,12 @@ class OwnerSettings:
     def _write(self, name: str, content: bytes) -> str:
         (self.folder / name).write_bytes(content)
         return str(self.folder / name)
+
+
+def _npm_host(text: str) -> str:
+    """Return the host of a registry's URL or of a key such as `//HOST/:_authToken`, without its port."""
+    authority = text.strip("\"'").partition("//")[2].partition("/")[0]
+    return authority.rpartition("@")[2].partition(":")[0].lower()
 
 
 def _read(path: Path) -> bytes:

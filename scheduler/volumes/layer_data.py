@@ -21,7 +21,7 @@ from scheduler.agent.kept.layers import is_disposable
 from scheduler.volumes.tools.worker import tree
 
 LINKED_PATH = "/freecloud-files"
-"""Where a container has the volume for its data beside the image's files. This is a stored format."""
+"""The mount point of the volume for a container's data beside the image's files. This is a stored format."""
 
 FOLDERS_MAX = 4
 """With data in more folders, all of it is linked."""

@@ -25,6 +25,7 @@ const body = require("ms")(1000) + " " + process.env.npm_config_user_agent;
 require("http").createServer((request, response) => response.end(body)).listen(process.env.PORT, "127.0.0.1");
 """
 INTEGRITY = "sha512-6FlzubTLZG3J2a/NVCAleEhjzq5oxgHyaCU9yYXvcLsvoVaHJq/s5xXI6/XXP6tz7R9xAOtHnSO/tXtF3WRTlA=="
+PNPM_SHA1 = "4bd977ce548dc9fcd1ca0c62838c55646cea6847"
 PNPM_LOCK = f"""lockfileVersion: '9.0'
 settings: {{autoInstallPeers: true, excludeLinksFromLockfile: false}}
 importers: {{.: {{dependencies: {{ms: {{specifier: 2.1.3, version: 2.1.3}}}}}}}}
@@ -98,7 +99,7 @@ def deploy_with(node, folder: Path, manager: str, declared: str, files: dict[str
 @pytest.mark.parametrize(
     ("declared", "files", "expected"),
     [
-        ("pnpm@10.12.1", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/10.12.1"),
+        (f"pnpm@10.12.1+sha1.{PNPM_SHA1}", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/10.12.1"),
         pytest.param("", {"pnpm-lock.yaml": PNPM_LOCK}, "pnpm/9.", marks=pytest.mark.nightly),
         pytest.param("", {"yarn.lock": YARN_LOCK}, "yarn/1.", marks=pytest.mark.nightly),
         pytest.param("yarn@4.13.0", {"yarn.lock": BERRY_LOCK}, "yarn/4.13.0", marks=pytest.mark.nightly),
@@ -108,6 +109,17 @@ def deploy_with(node, folder: Path, manager: str, declared: str, files: dict[str
 def test_the_projects_manager_is_downloaded(node, tmp_path: Path, declared: str, files: dict, expected: str) -> None:
     answer, _ = deploy_with(node, tmp_path, expected.partition("/")[0], declared, files)
     assert answer.startswith(f"1s {expected}")
+
+
+@pytest.mark.nightly
+def test_a_manager_with_another_hash_is_not_installed(node, tmp_path: Path) -> None:
+    files = {
+        "app.yaml": "name: altered\ninstall: package.json\ncommand: pnpm start\n",
+        "package.json": json.dumps({"packageManager": f"pnpm@10.12.1+sha1.{PNPM_SHA1[::-1]}"}),
+        "pnpm-lock.yaml": PNPM_LOCK,
+    }
+    done = deploy(node, tmp_path, files)
+    assert done.status != 0 and "pnpm@10.12.1 does not match the hash" in done.out + done.err, done
 
 
 @pytest.mark.nightly

@@ -46,10 +46,28 @@ def test_a_broken_configuration_file_is_reported_and_skipped(tmp_path: Path, use
 
 
 def test_the_users_npmrc_arrives_with_its_variables_expanded(tmp_path: Path, user: Path) -> None:
-    (user / ".npmrc").write_text("; comment\nprefix=/opt\n//example.test/:_authToken=${TOKEN}\ncafile=/missing\n")
+    (user / ".npmrc").write_text("; comment\nprefix=/opt\n//localhost:4873/:_auth=${TOKEN}\ncafile=/missing\n")
     settings = load(tmp_path, TOKEN="npm-token", npm_config_registry="http://localhost:4873/")
-    assert Path(settings.environment["NPM_CONFIG_USERCONFIG"]).read_text() == "//example.test/:_authToken=npm-token\n"
+    assert Path(settings.environment["NPM_CONFIG_USERCONFIG"]).read_text() == "//localhost:4873/:_auth=npm-token\n"
     assert (settings.credentials, settings.local_ports) == (["npm-token"], {4873})
+
+
+@pytest.mark.parametrize(
+    ("setting", "given"),
+    [
+        ("", []),
+        ("registry=https://registry.npmjs.org/", []),
+        ("@firm:registry=https://registry.npmjs.org/", ["publishes"]),
+        ('registry="https://NPM.example.test/all/"', ["installs"]),
+    ],
+)
+def test_a_build_gets_only_the_logins_of_registries_that_the_node_names(tmp_path, user, setting, given):
+    logins = "//registry.npmjs.org/:_authToken=publishes\n//npm.example.test/all/:_authToken=installs\n"
+    (user / ".npmrc").write_text(logins + setting)
+    settings = load(tmp_path)
+    visible = Path(settings.environment["NPM_CONFIG_USERCONFIG"]).read_text() + str(settings.npm)
+    assert [token for token in ("publishes", "installs") if token in visible] == given
+    assert len(settings.notes) == 2 - len(given)
 
 
 def test_only_ports_of_this_machine_are_opened(tmp_path: Path) -> None:

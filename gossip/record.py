@@ -144,7 +144,7 @@ class NodeRecord:
     architecture: str = ""  # as images name it; empty: the node runs no containers
     why_no_containers: str = ""  # empty if it can run them, or does not know them
 
-    expose: str = added(30, "")  # "public" if private apps are only for inside visitors, "all", or "" if not chosen
+    expose: str = added(30, "")  # "public" if private apps are only for inside visitors; otherwise "all" or ""
     is_ingress_open: bool = added(30, False)  # to other machines, perhaps by HTTPS or a proxy; False: see its address
     shares: tuple[SharedFolder, ...] = added(30, ())
     is_dns_open: bool = added(30, False)  # a published port 53 also answers outside clients

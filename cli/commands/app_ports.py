@@ -69,7 +69,7 @@ def _detail(port: PublishedPort) -> str:
         return port["detail"] if port["state"] == "closed" else "see the warning"
     host = (port["address"] or "").rpartition(":")[0].strip("[]")
     if port.get("inside_only") and (host in WILDCARDS or not is_local_host(host)):
-        return f"only for inside visitors (see {'--expose-dns' if port.get('hides_dns') else '--expose'})"
+        return "only for inside visitors (see --expose-dns)" if port.get("hides_dns") else "only for inside visitors"
     if host in WILDCARDS:
         return "at every address of its machine"
     return "only from its machine (see --ingress)" if is_local_host(host) else ""

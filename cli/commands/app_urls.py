@@ -28,7 +28,7 @@ def loopback_warning(options: argparse.Namespace, urls: Sequence[str]) -> str:
         return ""  # a gateway or the HTTPS port serves the app; other domains lead to the same ingress
     return (
         f"the ingress of {host} listens only on loopback, so {urls[-1]} works only on that machine; "
-        f"to reach the app from here, restart the node with `--ingress 0.0.0.0:{ingress.port} --expose public`"
+        f"to reach the app from here, restart the node with `--ingress 0.0.0.0:{ingress.port}`"
     )
 
 

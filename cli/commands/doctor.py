@@ -266,9 +266,6 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
     told += SANDBOX_WARNINGS
     told += tuple(certificate["warnings"]) if certificate else ()
     is_alone = sum(other["trusted"] and other["state"] != "removed" for other in nodes) == 1
-    if exposure := status.get("exposure"):  # it may be what the owner wants, so it fails no check
-        told += (exposure["warning"],)
-        yield _finding(True, f"note: {exposure['warning']}")
     for warning in status["warnings"]:
         if SMALL_MESH.match(warning) or warning.startswith(REPLICATING) or (is_alone and ONE_COPY.search(warning)):
             yield _finding(True, f"note: {warning}")

@@ -89,7 +89,7 @@ def list_domains(options: argparse.Namespace) -> int:
             retry = f"; next attempt at {certificate['next_attempt_at']}" if certificate["next_attempt_at"] else ""
             output.warn(f"{domain['name']}: {certificate['error']} ({certificate['hint']}{retry})")
     if rows and answer["acme_directory"] is None:
-        output.note("HTTPS is off; start a node with `--https 0.0.0.0:443 --expose public` to get certificates")
+        output.note("HTTPS is off; start a node with `--https 0.0.0.0:443` to get certificates")
     return 0
 
 

@@ -28,7 +28,7 @@ def left_behind(
         "labels": listed(f"{each.name} {key}={value}" for each in trusted for key, value in each.labels),
         "zones": listed({each.zone for each in trusted if each.zone}),
         "part_time": listed(each.name for each in trusted if each.is_part_time),
-        "expose_public": names(each.node_id for each in records if each is not None and each.expose == "public"),
+        "expose_all": names(each.node_id for each in records if each is not None and each.expose == "all"),
         "standalone": names(state.standalone.nodes),
         "allowances": names(node for node, each in state.traffic.records.items() if each.allowance_bytes is not None),
         "acme_directories": listed({each.settings.directory for each in node_records(state)} - {""}),

@@ -14,7 +14,7 @@ def inside_networks(config: Config) -> tuple[Network, ...] | None:
     """
     if config.network.public_url:
         return config.inside
-    if config.network.expose != "public":
+    if config.network.expose == "all":
         return None
     return PRIVATE_NETWORKS if config.inside is None else config.inside
 
@@ -37,10 +37,10 @@ def serves_only_public(config: Config) -> bool:
 
 
 def exposure_of(config: Config) -> str:
-    """Return "public" if the node tells inside visitors from others, "all" if it is set not to, and otherwise ""."""
-    if inside_networks(config) is not None:
-        return "public"
-    return "" if config.network.public_url else config.network.expose
+    """Return the `expose` setting in effect, or "" for a gateway without inside visitors."""
+    if serves_only_public(config):
+        return ""
+    return "all" if inside_networks(config) is None else "public"
 
 
 def is_ingress_open(config: Config, addresses: Addresses) -> bool:
@@ -55,7 +55,7 @@ def setting_notices(config: Config) -> list[str]:
     if config.network.public_url and config.network.expose == "all":
         notices.append("warning: --expose all has no effect on a gateway; name visitors of private apps with --inside")
     if networks is None and config.inside is not None:
-        notices.append("warning: without --expose public, --inside affects only apps with `http.allow`")
+        notices.append("warning: with --expose all, --inside affects only apps with `http.allow`")
     if networks and not is_within("127.0.0.1", networks):
         notices.append("--inside does not list 127.0.0.1, so this machine is outside too; add it, or add `private`")
     return notices

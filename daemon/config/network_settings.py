@@ -42,7 +42,7 @@ TIMING_NAMES = ("default", "patient")
 class NetworkSettings:
     public_url: str = ""  # http(s)://HOST[:PORT]; makes the node a gateway
     trusted_proxies: object = None  # as given; `Config.trusted_proxies` has them parsed
-    expose: str = ""  # one of `EXPOSURES`, or "" if the owner has not chosen, which acts like "all"
+    expose: str = "public"  # one of `EXPOSURES`
     is_dns_open: bool = False  # `expose_dns` is "all": a published port 53 also answers outside clients
     inside: object = None  # as given; `Config.inside` has them parsed
     stun: str = ""  # HOST:PORT
@@ -99,7 +99,7 @@ def remember_network_settings(home: Path, settings: NetworkSettings) -> None:
 def check_expose(value: object) -> str:
     if value not in ("", OFF, *EXPOSURES):
         raise UsageError(f"invalid expose setting {str(value)[:80]!r}", hint=f"use {' or '.join(EXPOSURES)}")
-    return "" if value == OFF else str(value)
+    return "all" if value == "all" else "public"
 
 
 def _is_dns_open(value: object) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.git import CommitDetails, FollowedBranch
-from daemon.documents.ingress import Exposure, ReplicaScore
+from daemon.documents.ingress import ReplicaScore
 from daemon.documents.removed_apps import KeptApp
 from daemon.documents.volumes import Volume
 
@@ -453,8 +453,7 @@ class DeployLine(TypedDict):
     found: NotRequired[Observed]  # Once it is healthy, if anything was found
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
     published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
-    access: NotRequired[str]  # Who can reach a healthy web app, if an ingress is open and its node has `expose`
-    exposure: NotRequired[Exposure]  # Once it is healthy, if an open node lacks `expose`; also in `warnings`
+    access: NotRequired[str]  # Who can reach a healthy web app, if an ingress is open or the app has access rules
     survival: NotRequired[Survival]  # Once it is healthy, if the mesh has a hosted node or the app allows one
 
 

@@ -125,11 +125,3 @@ class Ingress(TypedDict):
     targets: list[Target]  # Replicas that this node forwards to
     failed: list[FailedRequest]  # Most recent failed requests, oldest first
     redirect_loops: list[RedirectLoop]  # Those of the last 15 minutes
-
-
-class Exposure(TypedDict):
-    """The apps that anyone can reach, because a node with an open ingress has no `expose` setting."""
-
-    nodes: list[str]  # Names of those nodes
-    apps: list[str]  # Names of the running apps that they serve at a URL or a published port
-    warning: str  # The same as one sentence, with the remedy

@@ -6,7 +6,6 @@ from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.alerts import Alert
 from daemon.documents.apps import SharedNetwork
-from daemon.documents.ingress import Exposure
 from daemon.documents.nodes import LevelHold, NodeState, Upgrade
 
 RefusalKind = Literal[
@@ -205,7 +204,6 @@ class Status(TypedDict):
     limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code
     limits_reached: dict[str, int]  # Delays and closures by limits that reject nothing, by limit name
     warnings: list[str]  # Problems that need attention, one sentence each
-    exposure: NotRequired[Exposure]  # Absent unless it has apps; its warning is also in `warnings`
     suggestions: NotRequired[list[str]]  # Advice that needs no action, one sentence each; absent if there is none
     alerts: NotRequired[list[Alert]]  # The open alerts; absent on an untrusted node
     alerted_warnings: NotRequired[list[str]]  # The entries of `warnings` that an open alert repeats

@@ -48,7 +48,6 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.service import DeployService
 from daemon.deploys.views.apps import preferred_url
 from daemon.disk.service import DiskService
-from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
 from daemon.edge.sleep.service import SleepService
@@ -241,10 +240,7 @@ class AppServices:
 
     def ingress_notices(self) -> list[str]:
         mesh = self._mesh
-        notices = gateway_notices(mesh.config, mesh.listeners.addresses)
-        if exposure := unchosen_exposure(self._core):
-            notices.append(f"warning: {exposure['warning']}")
-        return [*notices, *setting_notices(mesh.config)]
+        return [*gateway_notices(mesh.config, mesh.listeners.addresses), *setting_notices(mesh.config)]
 
     async def start_stores(self, nursery: trio.Nursery) -> None:
         """Start the chunk store and the SQL process, which also run below the minimum feature level."""

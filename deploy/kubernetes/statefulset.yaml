@@ -52,7 +52,6 @@ spec:
             - {name: FREECLOUD_LISTEN, value: "0.0.0.0:6700"}
             - {name: FREECLOUD_HTTP, value: "0.0.0.0:6780"}
             - {name: FREECLOUD_INGRESS, value: "0.0.0.0:6781"}
-            - {name: FREECLOUD_EXPOSE, value: public}
             - {name: FREECLOUD_SQL, value: "0.0.0.0:6754"}
             - {name: FREECLOUD_S3, value: "0.0.0.0:6790"}
           ports:

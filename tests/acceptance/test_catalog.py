@@ -159,7 +159,7 @@ def test_the_printed_command_gives_other_devices_a_url_that_the_program_knows(tm
     folder = write_entry(tmp_path / "entry", more="url_variable: PUBLIC_URL")
     with cluster(tmp_path / "mesh") as mesh:
         mesh.environment |= mirror_environment()
-        (node,) = mesh.start(1, "--ingress", "[::]:6781", "--expose", "public")
+        (node,) = mesh.start(1, "--ingress", "[::]:6781")
         shown = succeed(node, "catalog", "install", "--from", folder).out
         command, url = re.search(r"run `freecloud (apps set .*?)` and open (\S+),", shown).groups()
         assert url.startswith(f"http://{ADDRESS}:")

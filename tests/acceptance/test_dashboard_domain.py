@@ -41,7 +41,7 @@ def ca(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
 
 @pytest.fixture(scope="module")
 def mesh(ca: Pebble, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    access = ("--expose", "public", "--inside", INSIDE)
+    access = ("--inside", INSIDE)
     with cluster(tmp_path_factory.mktemp("mesh")) as made:
         made.environment |= ca.environment | with_caddy()
         first = made.add(*ca.flags(1), *FRONT, *access)

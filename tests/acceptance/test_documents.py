@@ -264,7 +264,6 @@ NEVER_MET = {
     "AppLogin",
     "BackupFailure",
     "BackupVerification",
-    "Exposure",
     "ExtraCopies",
     "Front",
     "ImageRelease",

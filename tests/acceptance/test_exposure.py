@@ -3,7 +3,6 @@
 import http.client
 import re
 import shutil
-import signal
 from contextlib import closing, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -26,14 +25,6 @@ def said(done):
     return " ".join((done.out + done.err).split())
 
 
-def restart(node, *flags):
-    node.signal_daemon(signal.SIGTERM)
-    wait_until("the daemon has ended", lambda: node.pid is None)
-    done = node.up(*flags)
-    assert done.status == 0, done.err
-    return " ".join(done.json["notices"])
-
-
 def status_of(node, source, host, path="/"):
     port = int(node.addresses["ingress"].rpartition(":")[2])
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30, source_address=(source, 0))) as connection:
@@ -41,25 +32,18 @@ def status_of(node, source, host, path="/"):
         return connection.getresponse().status
 
 
-def test_the_owner_is_warned_on_every_node_until_it_chooses(tmp_path):
+def test_private_apps_are_hidden_by_default_and_every_node_says_who_reaches_them(tmp_path):
     shutil.copy(visited_app.__file__, tmp_path / "app.py")
     (tmp_path / "app.yaml").write_text("name: admin\ncommand: python3 app.py\n")
-    warning = "anyone who can connect to the ingress of n2 can reach admin;"
     with scratch() as folder, cluster(folder) as mesh:
-        closed, opened = mesh.add("--domain-suffix", "apps.example.com"), mesh.add("--ingress", "0.0.0.0:0")
+        closed = mesh.add("--domain-suffix", "apps.example.com")
+        opened = mesh.add("--ingress", "0.0.0.0:0", "--inside", INSIDE)
         mesh.settle()
-        assert warning in said(closed.run("deploy", str(tmp_path)))
-        assert warning in said(closed.run("domains", "add", "admin.example.com", "--app", "admin"))
-        assert warning in said(closed.run("status"))
-        findings = closed.run("doctor", "--json").json["findings"]
-        assert [each["ok"] for each in findings if warning in each["text"]] == [True]
+        assert "run `freecloud apps set admin public=true`" in said(closed.run("deploy", str(tmp_path)))
+        added = closed.run("domains", "add", "admin.example.com", "--app", "admin")
+        assert "anyone can reach admin at admin.example.com;" in said(added)
         mesh.wait_applied()
         assert {urlsplit(url).hostname for url in opened.client.get("/v1/apps/admin")["urls"]}.isdisjoint({"0.0.0.0"})
-        assert warning in restart(opened)
-
-        assert "anyone" not in restart(opened, "--expose", "public", "--inside", INSIDE)
-        assert "anyone" not in restart(opened)
-        wait_until("the other node knows", lambda: "exposure" not in closed.status())
         wait_until("the app is served", lambda: status_of(opened, INSIDE, "admin.localhost") == 200)
         ways = [("admin.localhost",), ("admin.apps.example.com",), ("node", "/apps/admin/"), ("admin.example.com",)]
         assert [status_of(opened, INSIDE, *way) for way in ways] == [200] * 4
@@ -77,7 +61,7 @@ def test_a_server_with_a_public_address_prints_urls_that_open_and_hides_private_
         server, visitor = net.node(net.machine("open"), "a"), net.machine("cone")
         address = server.machine.address
         flags = [f"--{name}={wildcard}:{port}" for name, port in PORTS.items()]
-        said(server.up("--listen", f"{address}:6700", "--expose", "public", *flags))
+        said(server.up("--listen", f"{address}:6700", *flags))
         public_url = f"http://{address}:6781/apps/whereami/"
 
         def echoes():

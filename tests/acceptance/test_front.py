@@ -37,7 +37,7 @@ from tests.tools.package_cache import package_cache
 pytestmark = needs_pebble
 
 INSIDE, OUTSIDE, PROXY = "127.0.0.1", "127.0.0.9", "127.0.0.8"
-ACCESS = ("--expose", "public", "--inside", INSIDE, "--trusted-proxies", PROXY)
+ACCESS = ("--inside", INSIDE, "--trusted-proxies", PROXY)
 
 ECHO = """new Promise((resolve) => {
     const socket = new WebSocket(`wss://${location.host}/socket`);

@@ -1,4 +1,4 @@
-"""The front page check of apps whose old replica is not running beside the new one, on a node with --expose public."""
+"""The front page check of apps whose old replica is not running beside the new one."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ def test_a_broken_release_is_rolled_back_and_one_that_warms_up_is_kept(tmp_path,
     manifest = {"name": "shop", "command": "python3 app.py", "env": {"FAILURES": "0"}}
     (tmp_path / "app.yaml").write_text(json.dumps(manifest | keys))
     with scratch() as folder, cluster(folder) as mesh:
-        mesh.environment["FREECLOUD_EXPOSE"] = "public"
         [node] = mesh.start(1)
         first = node.run("deploy", str(tmp_path))
         assert first.status == 0, first.err

@@ -53,7 +53,7 @@ def lan_of(count: int) -> Iterator[Lan]:
         mesh = NetworkCluster(folder, wires)
         keepers: list[Keepalived] = []
         try:
-            first, *_ = mesh.start(count, "--ingress", "[::]:80", "--expose", "public")
+            first, *_ = mesh.start(count, "--ingress", "[::]:80")
             for words in (("deploy", "--manifest", str(APP)), ("domains", "add", DOMAIN, "--app", "steady")):
                 done = first.run(*words)
                 assert done.status == 0, done.err

@@ -65,7 +65,7 @@ def site() -> Iterator[Site]:
 def test_root_adds_a_machine_from_an_installed_wheel_and_a_second_run_restarts_it(site: Site, tmp_path: Path) -> None:
     site.first.command = install_wheel(tmp_path)
     ingress = f"{site.box.host.address}:8088"
-    serving = ("--ingress", ingress, "--expose", "public", "--inside", "private,203.0.113.0/24")
+    serving = ("--ingress", ingress, "--inside", "private,203.0.113.0/24")
     done = site.add("root", "--name", "box", "--zone", "it's $HOME", "--label", "disk=ssd", *serving, "--json")
     assert done.status == 0, done.err
     assert not misfits_printed("nodes add --ssh", done.out)
@@ -97,7 +97,6 @@ def test_root_adds_a_machine_from_an_installed_wheel_and_a_second_run_restarts_i
     assert remote.pid not in (None, pid) and remote.status()["node"]["addresses"]["ingress"] == ingress
     wait_until("the same replicas run", lambda: replicas() == before)
     assert site.first.status()["nodes"]["total"] == 2
-    assert "exposure" not in remote.status()
 
     build = site.box.folder / "opt/freecloud/venv/build"
     build.write_text("an earlier build")

@@ -466,10 +466,6 @@ def test_a_deploy_names_the_reachable_apps_once(mesh: Cluster, tmp_path: Path) -
         own.environment = mesh.environment
         (node,) = own.start(1, "--ingress", "0.0.0.0:0")
         said = succeeded(node.run("deploy", str(pair), "--compose")).err
-        assert (said.count("anyone who can connect"), "can reach pair-a, pair-b;" in said) == (1, True), said
-        succeeded(node.run("down", "--now"))
-        succeeded(node.up("--expose", "public"))
-        said = succeeded(node.run("deploy", str(pair), "--compose")).err
         assert ("anyone" in said, said.count("only inside visitors")) == (False, 2), said
 
 

@@ -25,6 +25,7 @@ def net():
             node = net.node(net.machine("open"), name)
             flags = ["--listen", f"{node.machine.address}:6700", "--ingress", f"0.0.0.0:{INGRESS_PORT}"]
             flags += ["--public-url", f"http://{node.machine.address}:{INGRESS_PORT}"] * (name == "gateway")
+            flags += ["--expose", "all"]  # which a gateway ignores
             succeed(node.up(*flags) if name == "a" else node.join(net.cluster.token(), *flags))
         net.cluster.settle()
         yield net

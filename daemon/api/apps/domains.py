@@ -25,7 +25,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.url_restarts import restart_note
 from daemon.deploys.views.apps import preferred_url
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
-from daemon.edge.gateway.exposure import access_note, unchosen_exposure
+from daemon.edge.gateway.exposure import access_note
 from daemon.web.validation import schema
 from mesh.errors import MissingError, RefusedError, UsageError
 from scheduler.manifest.domain_names import is_plain_host, normalize_app_domain, split_domain
@@ -36,7 +36,7 @@ ADD = schema(
 LIST = schema((), app="string")
 NO_HTTPS = (
     "no node serves HTTPS, and the dashboard is never served over plain HTTP; "
-    "start a node with `--https 0.0.0.0:443 --expose public`, or put a proxy in its --trusted-proxies"
+    "start a node with `--https 0.0.0.0:443`, or put a proxy in its --trusted-proxies"
 )
 
 
@@ -78,8 +78,6 @@ async def add_domain(call: Call) -> Domain:
     url = preferred_url(call.services, app)
     await claim_domain(ledger, wanted)
     domain = _document(call.services, name, app, call.services.domains.certificates.issued())
-    if exposure := unchosen_exposure(call.services):
-        domain["warnings"] = [exposure["warning"]]
     if access := access_note(call.services, app):
         domain["access"] = access
     if restart := restart_note(call.services, app, url):

@@ -9,8 +9,6 @@ from daemon.api.operations import Call, LazyHandler, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.documents.ingress import FailedRequest, Ingress, Keepalived, RequestLine
-from daemon.documents.status import Status
-from daemon.edge.gateway.exposure import unchosen_exposure
 from daemon.web.answers import LINES
 from daemon.web.validation import schema
 from scheduler.ingress.redirect_loops import redirect_loops
@@ -67,12 +65,6 @@ def _record_document(services: Services, record: RequestRecord) -> FailedRequest
         "duration_ms": round(record.duration_s * 1000, 3),
         "detail": record.detail,
     }
-
-
-def add_exposure(services: Services, status: Status) -> None:
-    if (exposure := unchosen_exposure(services)) and exposure["apps"]:
-        status["exposure"] = exposure
-        status["warnings"].append(exposure["warning"])
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

@@ -148,7 +148,7 @@ def _check_listeners(services: Services, address: IPv4Address) -> None:
             raise RefusedError(
                 f"this node cannot serve visitors at {address}",
                 why=f"--{flag} listens only on {listener}",
-                hint=f"restart it with `--{flag} '[::]:{split_address(listener)[1]}' --expose public`",
+                hint=f"restart it with `--{flag} '[::]:{split_address(listener)[1]}'`",
             )
 
 

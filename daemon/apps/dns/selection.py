@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 ADDRESSES_MAX = 8
 """For each family. The answer then fits into a datagram of 512 bytes."""
 
-NO_NODE = "start the nodes with `--ingress 0.0.0.0:80 --https 0.0.0.0:443 --expose public`"
+NO_NODE = "start the nodes with `--ingress 0.0.0.0:80 --https 0.0.0.0:443`"
 NO_PUBLIC_ADDRESS = "behind a router, give `dns add` a `--lookup URL`; for a name inside your network, `--address lan`"
 
 

@@ -18,7 +18,7 @@ ADVICE = {
     "labels": "the labels of the old nodes are not restored ({}); set them with `freecloud nodes label`",
     "zones": "the zones of the old nodes are not restored ({}); start the new nodes with `--zone`",
     "part_time": "the part-time nodes of the old mesh ({}) are not restored; join them again with `--part-time`",
-    "expose_public": "the old nodes {} hid private apps from outside; start the new ones with `--expose public`",
+    "expose_all": "the old nodes {} served private apps to everyone; the new ones do so only with `--expose all`",
     "standalone": "the hosted nodes {} were standalone; set that up again with `freecloud nodes standalone`",
     "allowances": "the traffic allowances of the hosted nodes {} are not restored; see `freecloud nodes set`",
     "acme_directories": "the old nodes got their certificates from {}; start the new ones with the same ACME settings",

@@ -123,8 +123,7 @@ class InstallationReleases:
         await deploy(self._services, self._caller, deployment, draft, emit)
         outcome, text = lines[0]["outcome"], lines[0]["text"].removeprefix(f"{app}: ")
         if outcome in ("healthy", "stopped"):
-            exposure = lines[0]["exposure"]["warning"] if "exposure" in lines[0] else None  # the report has it once
-            report.warn(app, *(each for each in lines[0]["warnings"] if each != exposure))
+            report.warn(app, *lines[0]["warnings"])
             return cast("ServiceState", outcome), ""
         return "rolled-back" if outcome == "rolled-back" else "failed", text
 

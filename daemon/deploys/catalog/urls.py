@@ -58,7 +58,7 @@ def url_note(name: str, kind: str, urls: Sequence[str], *, host: str, closed_por
     if kind == "https":
         return f"{problem}; other devices need HTTPS, so start a node with `--https`, and run {domain}"
     if closed_port:
-        cure = f"restart the node with `--ingress 0.0.0.0:{closed_port} --expose public`"
+        cure = f"restart the node with `--ingress 0.0.0.0:{closed_port}`"
         then = publish if port and kind != "any" else f"`freecloud catalog show {name}`"
         return f"{problem}; for your other devices, {cure}, and run {then}"
     if host and port:

@@ -271,9 +271,8 @@ class _ProjectDeploy:
         except (FreecloudError, BaseExceptionGroup) as error:
             return "failed", str(sole_error(error))
         outcome, text = lines[0]["outcome"], lines[0]["text"].removeprefix(f"{planned.app}: ")
-        told_once = lines[0]["exposure"]["warning"] if "exposure" in lines[0] else None
         self._report.warnings[planned.service] = []  # those of a first attempt
-        self._report.warn(planned.service, *(each for each in lines[0]["warnings"] if each != told_once))
+        self._report.warn(planned.service, *lines[0]["warnings"])
         if outcome == "healthy":
             has_exited = remarks_of(self._services, planned.app) == {ReplicaRemark.COMPLETED}
             return "completed" if planned.must_complete or has_exited else "healthy", ""

@@ -10,7 +10,7 @@ from daemon.deploys.views.apps import app_summary
 from daemon.deploys.views.published import published_ports
 from daemon.documents.apps import DeployLine
 from daemon.documents.projects import ProjectLine, ServiceResult, ServiceState
-from daemon.edge.gateway.exposure import access_note, unchosen_exposure
+from daemon.edge.gateway.exposure import access_note
 from daemon.web.answers import Emit
 
 PEER_WARNING = "it uses "
@@ -57,8 +57,6 @@ class ProjectReport:
         line = self._line(text)
         line["outcome"], line["services"], line["notes"] = "healthy" if is_healthy else "failed", results, self.notes
         line["warnings"] = [f"{name}: {text}" for name, texts in self.warnings.items() for text in dict.fromkeys(texts)]
-        if (exposure := unchosen_exposure(self._services)) and exposure["apps"]:
-            line["warnings"].append(exposure["warning"])
         if access := [note for each in results if (note := access_note(self._services, each["app"]))]:
             line["access"] = access
         return line

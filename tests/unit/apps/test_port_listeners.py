@@ -116,7 +116,7 @@ async def test_a_gateway_opens_only_the_ports_of_public_apps(monkeypatch, port):
             assert name == b"a"
 
 
-@pytest.mark.parametrize("settings", [{"expose": "public"}, {"public_url": "http://127.0.0.1:6781"}])
+@pytest.mark.parametrize("settings", [{}, {"public_url": "http://127.0.0.1:6781"}])
 async def test_the_port_of_a_private_app_is_only_for_inside_clients(monkeypatch, port, settings):
     async with NodeDouble(monkeypatch, settings=settings | {"inside": "127.0.0.1"}).running() as node:
         for is_public, expected in ((False, b""), (True, b"a"), (False, b"")):

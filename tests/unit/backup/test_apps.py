@@ -96,11 +96,11 @@ def test_each_kind_of_thing_that_no_archive_holds_has_its_advice() -> None:
     state = LedgerState()
     laptop = replace(member(1), may_vote=False, zone="home", labels=(("disk", "ssd"),))
     state._facts.members[laptop.node_id] = laptop
-    found = left_behind(state, 0, [None, replace(RECORD, node_id=laptop.node_id, expose="public")], has_objects=False)
+    found = left_behind(state, 0, [None, replace(RECORD, node_id=laptop.node_id, expose="all")], has_objects=False)
     assert found.keys() == follow_ups.ADVICE.keys()
     assert {kind: text for kind, text in found.items() if text} == {
         "labels": f"{laptop.name} disk=ssd",
         "zones": "home",
         "part_time": laptop.name,
-        "expose_public": laptop.name,
+        "expose_all": laptop.name,
     }

@@ -28,13 +28,13 @@ def start(home, environment=None, **flags):
 @pytest.mark.parametrize(
     ("flags", "networks", "reported", "notice"),
     [
-        ({}, None, "", ""),
+        ({}, PRIVATE_NETWORKS, "public", ""),
         ({"expose": "all"}, None, "all", ""),
         ({"expose": "public"}, PRIVATE_NETWORKS, "public", ""),
-        ({"expose": "public", "inside": "private, 203.0.113.9/24"}, (*PRIVATE_NETWORKS, OFFICE), "public", ""),
-        ({"expose": "public", "inside": "::ffff:203.0.113.0/120"}, (OFFICE,), "public", "this machine is outside"),
-        ({"expose": "public", "inside": "none"}, (), "public", ""),
-        ({"inside": "private"}, None, "", "affects only apps with `http.allow`"),
+        ({"inside": "private, 203.0.113.9/24"}, (*PRIVATE_NETWORKS, OFFICE), "public", ""),
+        ({"inside": "::ffff:203.0.113.0/120"}, (OFFICE,), "public", "this machine is outside"),
+        ({"inside": "none"}, (), "public", ""),
+        ({"expose": "all", "inside": "private"}, None, "all", "affects only apps with `http.allow`"),
         ({"public_url": URL, "expose": "public"}, None, "", ""),
         ({"public_url": URL, "expose": "all"}, None, "", "no effect on a gateway"),
         ({"public_url": URL, "inside": "private"}, PRIVATE_NETWORKS, "public", ""),
@@ -44,7 +44,9 @@ def test_the_settings_decide_who_is_inside_and_are_remembered(tmp_path, flags, n
     for config in (start(tmp_path, **flags), start(tmp_path)):
         assert (inside_networks(config), exposure_of(config)) == (networks, reported)
         assert [notice in each for each in setting_notices(config)] == [True] * bool(notice)
-    assert inside_networks(start(tmp_path, expose="off", inside="off")) is None
+    assert inside_networks(start(tmp_path, expose="off", inside="off")) == (
+        None if "public_url" in flags else PRIVATE_NETWORKS
+    )
 
 
 def test_the_environment_and_the_file_set_them_too(tmp_path):
@@ -72,10 +74,10 @@ def test_https_and_a_proxy_open_an_ingress_on_loopback(tmp_path):
 @pytest.mark.parametrize(
     ("record", "found"),
     [
-        ({}, [("b", "", True)]),
-        ({"expose": "public"}, [("b", "public", True)]),
+        ({}, [("b", True)]),
+        ({"expose": "public"}, [("b", False)]),
         ({"ingress_address": "127.0.0.1:6781"}, []),
-        ({"ingress_address": "127.0.0.1:6781", "is_ingress_open": True}, [("b", "", False)]),
+        ({"ingress_address": "127.0.0.1:6781", "is_ingress_open": True}, [("b", True)]),
     ],
 )
 def test_another_nodes_ingress_is_known_from_its_record(tmp_path, monkeypatch, record, found):
@@ -97,15 +99,15 @@ def test_another_nodes_ingress_is_known_from_its_record(tmp_path, monkeypatch, r
     ("addresses", "flags", "reached_at", "host"),
     [
         ({"ingress": "192.168.1.5:80"}, {}, "box:6780", "192.168.1.5"),
-        ({}, {}, "", "198.51.100.7"),
+        ({}, {"expose": "all"}, "", "198.51.100.7"),
         ({}, {}, "box.example:6780", "box.example"),
-        ({}, {}, "0.0.0.0:6780", "198.51.100.7"),
-        ({}, {}, "[2001:db8::1]:6780", "198.51.100.7"),
+        ({}, {}, "0.0.0.0:6780", "127.0.0.1"),
+        ({}, {}, "[2001:db8::1]:6780", "127.0.0.1"),
         ({"ingress": "[::]:80"}, {}, "[2001:db8::1]:6780", "[2001:db8::1]"),
         ({"mesh": "192.168.1.5:6700"}, {}, "", "192.168.1.5"),
         ({"mesh": "0.0.0.0:6700"}, {"advertise": "node1:6700"}, "", "node1"),
         ({"http": "0.0.0.0:6780"}, {"names": "localhost:6780"}, "", "localhost"),
-        ({}, {"expose": "public"}, "", "127.0.0.1"),  # from its public address, the machine itself is outside
+        ({}, {}, "", "127.0.0.1"),  # from its public address, the machine itself is outside
     ],
 )
 def test_an_apps_url_has_no_wildcard_address(tmp_path, monkeypatch, addresses, flags, reached_at, host):

@@ -1,4 +1,4 @@
-"""`--expose public`: which apps inside and outside visitors get, on every way into the ingress."""
+"""Which apps inside and outside visitors get, on every way into the ingress."""
 
 import random
 import ssl

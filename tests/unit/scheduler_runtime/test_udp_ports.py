@@ -170,7 +170,7 @@ async def test_the_dns_port_ignores_outsiders_even_for_a_public_app(monkeypatch,
 
 
 async def test_an_outsider_loses_its_flow_when_the_app_becomes_private(monkeypatch, lan, home):
-    async with served(monkeypatch, lan, home, settings={"expose": "public"}) as node:
+    async with served(monkeypatch, lan, home) as node:
         outsider = await node.client(OUTSIDER)
         await node.publish_udp(is_public=True)
         assert (await ask(outsider))[0] == OUTSIDER

@@ -67,7 +67,7 @@ function Details({ app }: { app: App }) {
         {urls[0]?.isUnreachable && (
           <Alert tone="accent">
             This node accepts requests for apps only from its own machine. To accept others, start it with{" "}
-            <Code>--ingress 0.0.0.0:6781 --expose public</Code>.
+            <Code>--ingress 0.0.0.0:6781</Code>.
           </Alert>
         )}
         <Command text={command("apps", "show", app.name)} />

@@ -6,7 +6,6 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from freecloud.documents.git import CommitDetails, FollowedBranch
-from freecloud.documents.ingress import Exposure
 from freecloud.documents.removed_apps import KeptApp
 from freecloud.documents.volumes import Volume
 
@@ -319,8 +318,7 @@ class DeployLine(TypedDict):
     found: NotRequired[Observed]  # Once it is healthy, if anything was found
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
     published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
-    access: NotRequired[str]  # Who can reach a healthy web app, if an ingress is open and its node has `expose`
-    exposure: NotRequired[Exposure]  # Once it is healthy, if an open node lacks `expose`; also in `warnings`
+    access: NotRequired[str]  # Who can reach a healthy web app, if an ingress is open or the app has access rules
     survival: NotRequired[Survival]  # Once it is healthy, if the mesh has a hosted node or the app allows one
 
 

@@ -6,6 +6,7 @@ import argparse
 from typing import TYPE_CHECKING
 
 from cli import output
+from cli.app_limit import add_app_limit, app_limit, app_limit_text
 from cli.options import about, client_of, duration_ms, verb, verbs
 from cli.providers import login
 from daemon.client import segment
@@ -26,10 +27,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     create = verb(
         inner, "create", "create an API token", create_token, "freecloud auth tokens create ci --scope deploy"
     )
-    create.add_argument("name", nargs="?", help="a name that identifies the token (default with --app: the app's)")
+    create.add_argument("name", nargs="?", help="a name that identifies the token (default with one --app: the app's)")
     scopes = ["read", "deploy", "data", "admin"]
     create.add_argument("--scope", action="append", choices=scopes, help="permission to grant (repeatable)")
-    about(create, "--app", "app", metavar="NAME", help="instead of scopes, allow only deploying and managing this app")
+    add_app_limit(create)
     create.add_argument("--expires", metavar="TIME", help="time until it expires (default: 90d)")
     revoke = verb(
         inner, "revoke", "revoke an API token or a browser sign-in", revoke_token, "freecloud auth tokens revoke ci"
@@ -52,7 +53,7 @@ def list_tokens(options: argparse.Namespace) -> int:
         [
             token["id"],
             token["name"] + (f" (user {token['user']})" if "user" in token else ""),
-            f"app {token['app']}" if "app" in token else " ".join(token["scopes"]),
+            app_limit_text(token) or " ".join(token["scopes"]),
             token["created_at"],
             token["expires_at"],
             token["kind"],
@@ -66,10 +67,10 @@ def list_tokens(options: argparse.Namespace) -> int:
 def create_token(options: argparse.Namespace) -> int:
     if (options.scope is None) == (options.app is None):
         raise UsageError("give either --scope or --app", hint="see `freecloud auth tokens create --help`")
-    if options.name is None and options.app is None:
+    if options.name is None and len(options.app or ()) != 1:
         raise UsageError("the token needs a name", hint="for example, `freecloud auth tokens create ci --scope deploy`")
-    rights = {"scopes": sorted(set(options.scope))} if options.scope else {"app": options.app}
-    name = options.app if options.name is None else options.name
+    rights = {"scopes": sorted(set(options.scope))} if options.scope else app_limit(options.app)
+    name = options.app[0] if options.name is None else options.name
     request = {"name": name, **rights, "life_ms": duration_ms(options.expires or "90d")}
     answer: NewToken = client_of(options).post("/v1/tokens", request)
     if options.json:

@@ -6,6 +6,7 @@ import argparse
 from typing import TYPE_CHECKING
 
 from cli import confirmation, output
+from cli.app_limit import add_app_limit, app_limit, app_limit_text
 from cli.options import about, client_of, verb, verbs
 from daemon.client import segment
 from mesh.errors import UsageError
@@ -21,7 +22,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     add = verb(place, "add", summary, add_user, "freecloud users add ada --scope admin")
     add.add_argument("name", help="the name to sign in with")
     add.add_argument("--scope", choices=["read", "deploy", "data", "admin"], help="permission to grant")
-    about(add, "--app", "app", metavar="NAME", help="instead of a scope, allow only deploying and managing this app")
+    add_app_limit(add)
     verb(place, "list", "list users", list_users, "freecloud users list")
     for word, summary, run, when in (
         ("remove", "remove a user, with all sessions and tokens", remove_user, "removing"),
@@ -39,7 +40,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 def add_user(options: argparse.Namespace) -> int:
     if (options.scope is None) == (options.app is None):
         raise UsageError("give either --scope or --app", hint="for example, `freecloud users add ada --scope admin`")
-    rights = {"scope": options.scope} if options.scope else {"app": options.app}
+    rights = {"scope": options.scope} if options.scope else app_limit(options.app)
     return _print_link(options, client_of(options).post("/v1/users", {"name": options.name, **rights}), "added")
 
 
@@ -84,7 +85,7 @@ def list_users(options: argparse.Namespace) -> int:
     rows = [
         [
             user["name"],
-            f"app {user['app']}" if "app" in user else user["scope"],
+            app_limit_text(user) or user["scope"],
             user["state"],
             "on" if user["totp"] else "off",
             str(user["sessions"]),

@@ -16,6 +16,7 @@ from consensus.ledger.ledger_entries import (
     RevokeApiToken,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
+from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL
 from consensus.ledger.sessions import add_session
 from mesh.errors import Kind
 
@@ -76,6 +77,18 @@ def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> R
     if facts.tokens.pop(entry.token_id, None) is None:
         return missing(f"no API token {entry.token_id}")
     return done()
+
+
+def withdraw_app(facts: Facts, name: str) -> None:
+    """Take a removed app out of every token and session, and revoke those that were only for it."""
+    if facts.founded.feature_level < SEVERAL_APPS_LEVEL:
+        return
+    scope = APP_SCOPE + name
+    for token in [each for each in facts.tokens.values() if scope in each.scopes]:
+        if others := tuple(each for each in token.scopes if each != scope):
+            facts.tokens[token.token_id] = replace(token, scopes=others)
+        else:
+            del facts.tokens[token.token_id]
 
 
 def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:

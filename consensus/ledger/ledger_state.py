@@ -314,6 +314,7 @@ class LedgerState:
         self.change_count += 1
         result = self._apply[kind](self._facts, entry, context)
         if isinstance(entry, RemoveApp) and is_done(result):
+            apply_credentials.withdraw_app(self._facts, entry.name)
             self.runs.remove_app(entry.name)
             self.autoscale.remove_app(entry.name)
             self.moves.remove_app(entry.name)

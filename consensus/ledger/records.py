@@ -120,6 +120,14 @@ class KeyGeneration:
     retire: bool  # a member that held it was removed: a new generation is due
 
 
+APP_SCOPE = "app:"
+"""With an app's name, a scope of an app token, which has no other kind. No operation requires it, so everything is
+refused that `daemon.api.access.app_tokens` does not admit."""
+
+SEVERAL_APPS_LEVEL = 31
+"""From this feature level a token can have several such scopes, and loses one in the entry that removes its app."""
+
+
 @dataclass(frozen=True, slots=True)
 class ApiToken:
     token_id: str

@@ -19,7 +19,7 @@ LINK_LIFE_MS = 24 * 3600 * 1000
 @dataclass(frozen=True, slots=True)
 class Account:
     name: str
-    scope: str  # as in an API token: one of its scopes, or `app:NAME`
+    scope: str  # as in an API token: one of its scopes, or `app:NAME` for each app, separated by spaces
     created_ms: int
     password_hash: str = field(default="", repr=False)  # Argon2id, in PHC format; "" until the link is used
     link_hash: str = field(default="", repr=False)
@@ -31,6 +31,10 @@ class Account:
     epoch: str = ""  # random, and replaced by each reset
     link_maker: str = ""  # the user who created the link; "" if no other user did
     link_maker_epoch: str = ""
+
+    @property
+    def scopes(self) -> tuple[str, ...]:
+        return tuple(self.scope.split())
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self)).encode()

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
 
 from consensus.ledger.ledger_entries import NO_SECRET, ChangeAccount
-from consensus.ledger.records import ApiToken
+from consensus.ledger.records import APP_SCOPE, ApiToken
 from daemon.accounts import PREFIX
 from daemon.accounts.record import Account
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.records import ATTEMPTS, read_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.web.auth import APP_SCOPE
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError
 
@@ -42,7 +43,7 @@ def link_maker(core: NodeCore, account: Account) -> Account | None:
 
 
 def limited_to(core: NodeCore, app: str) -> list[str]:
-    """Return the names of the users who are limited to this app."""
+    """Return the names of the users who have no right but to this app."""
     return [name for name in names(core) if (account := read(core, name)) and account.scope == APP_SCOPE + app]
 
 
@@ -79,6 +80,23 @@ async def remove(core: NodeCore, name: str) -> None:
         raise no_such_user(name)
     committed = await ledger.propose(ChangeAccount(name, PREFIX + name, None, b"", revoke_all=True), deadline=deadline)
     await ledger.wait_index(committed.index, deadline=deadline)
+
+
+async def withdraw_app(core: NodeCore, app: str) -> None:
+    """Take an app away from its users, and remove those who have no other."""
+    scope = APP_SCOPE + app
+
+    def without_app(account: Account | None) -> Change:
+        if account is None or account.scopes == (scope,):
+            raise MissingError("the user has no other app")
+        return Change(replace(account, scope=" ".join(each for each in account.scopes if each != scope)))
+
+    for name in [name for name in names(core) if (account := read(core, name)) and scope in account.scopes]:
+        try:
+            await change(core, name, without_app)
+        except MissingError:
+            with suppress(MissingError):  # removed meanwhile
+                await remove(core, name)
 
 
 def no_such_user(name: str) -> MissingError:

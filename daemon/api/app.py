@@ -194,7 +194,7 @@ class Api:
         if principal is not VISITOR and not is_link:
             scope[OPERATION] = operation
         recording = self._record(scope, principal, operation, held)
-        if principal.app:
+        if principal.apps:
             principal = admitted(principal, operation, request, self._services.ledger.state)
         principal.require(operation.scope)
         check_query(request, operation.query)

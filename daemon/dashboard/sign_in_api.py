@@ -130,7 +130,7 @@ async def show_session(call: Call) -> Token:
     if record is None:
         raise MissingError("this request was made without a token", why="the node's owner needs none")
     document = token_document(record)
-    if call.principal.app and (mesh := call.services.ledger.state.mesh):
+    if call.principal.apps and (mesh := call.services.ledger.state.mesh):
         document["feature_level"] = mesh.feature_level
     return document
 

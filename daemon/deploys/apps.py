@@ -118,7 +118,7 @@ async def draft_deployment(services: AppComponents, caller: Caller, deployment: 
 
         draft = await with_volumes_of_bundle(services, draft, deployment.bundle)
     await check_draft(services, caller.principal, draft)
-    if caller.principal.app:
+    if caller.principal.apps:
         from daemon.deploys.steps.app_limits import check_images
 
         await check_images(services, caller.principal, draft.manifest, deployment.bundle, deployment.images)

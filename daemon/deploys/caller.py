@@ -30,18 +30,18 @@ class Caller:
 
 def for_app(name: str, app: str) -> Principal:
     """Return a caller who may deploy one app."""
-    return Principal(name, granted(("deploy",)), app=app)
+    return Principal(name, granted(("deploy",)), apps=(app,))
 
 
 def require_own_manifest(principal: Principal, file: AppYaml) -> None:
     """Refuse another app's manifest before it is combined with that app's settings, which an error could name."""
-    if principal.app:
+    if principal.apps:
         require_own_app(principal, file.manifest.name)
 
 
 def require_own_app(principal: Principal, name: str) -> None:
     """Raise RefusedError if the caller is limited to another app."""
-    if principal.app and name != principal.app and name not in principal.processes:
-        why = f"it is for the app {principal.app}, not {name[:80]}"
-        hint = f"to deploy this folder as that app, add `--name {principal.app}`"
+    if principal.apps and name not in (*principal.apps, *principal.processes):
+        why = f"it is for {principal.apps_in_words}, not {name[:80]}"
+        hint = f"to deploy this folder as that app, add `--name {principal.apps[0]}`"
         raise RefusedError(f"permission denied for {principal.name}", why=why, hint=hint, code="scope")

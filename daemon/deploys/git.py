@@ -49,7 +49,7 @@ class GitDeployment:
 async def accept_repository(services: AppComponents, caller: Caller, request: GitDeployment) -> Work[DeployLine]:
     """Check what can be checked without the repository, and return the work that fetches and deploys it."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    if caller.principal.app:
+    if caller.principal.apps:
         _check_own_repository(services, caller.principal, request)
     order = DeployOrder(services)
 

@@ -190,7 +190,7 @@ class DeployJobs:
     def cancel(self, principal: Principal, job_id: str) -> Job:
         """Cancel a job, without waiting for its end. A token for one app finds only the jobs that it has started."""
         job = self._running.get(job_id)
-        if job is None or not job.status.id or (principal.app and job.caller.principal != principal):
+        if job is None or not job.status.id or (principal.apps and job.caller.principal != principal):
             if (key := (principal.token_id, job_id[:64])) not in self._early_cancellations:
                 self._early_cancellations.append(key)
             hint = "`freecloud jobs` lists the ids, on the node that runs the deploy"

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import Entry, RemoveSecret, RevokeApiToken
+from consensus.ledger.records import ApiToken
 from daemon.accounts import store as accounts
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
@@ -23,7 +24,7 @@ from daemon.documents.apps import AppRemoved, RemovalEffects
 from daemon.secrets.app_secrets import AppSecrets, remove_app_secrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
-from daemon.web.auth import app_of
+from daemon.web.auth import apps_in
 from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError
 from mesh.levels import GATE
 from scheduler.manifest.manifest import DATABASE, bucket_secret, decode_manifest
@@ -55,6 +56,7 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
             await services.app_databases.close(name, deadline=deadline)
         finally:
             await remove_app_secrets(services.ledger, name, deadline=deadline)
+    await accounts.withdraw_app(services, name)  # from a user who was added while it stopped
     removed["done"] = True
     return removed
 
@@ -109,15 +111,18 @@ async def _keep_last_writes(services: AppComponents, name: str) -> None:
 
 async def _end_automatic_deploys(services: AppComponents, name: str, deadline: float) -> None:
     """Revoke an app's tokens and users and stop following its branch, so that none reaches a later app of that name."""
-    for user in accounts.limited_to(services, name):
-        with suppress(MissingError):  # removed meanwhile
-            await accounts.remove(services, user)
+    await accounts.withdraw_app(services, name)
     state = services.ledger.state
-    entries: list[Entry] = [RevokeApiToken(each.token_id) for each in state.tokens.values() if app_of(each) == name]
+    entries: list[Entry] = [RevokeApiToken(each.token_id) for each in _tokens_for(services, name)]
     entries += [RemoveSecret(FOLLOW + name)] * (FOLLOW + name in state.secrets)
     for entry in entries:
         with suppress(MissingError):  # removed meanwhile
             await services.ledger.propose(entry, deadline=deadline)
+
+
+def _tokens_for(services: AppComponents, name: str) -> list[ApiToken]:
+    """List the tokens for this app alone. Those for several apps lose it in the entry that removes it."""
+    return [each for each in services.ledger.state.tokens.values() if apps_in(each.scopes) == (name,)]
 
 
 async def _forget_project(services: AppComponents, name: str, deadline: float) -> None:
@@ -177,7 +182,7 @@ def describe_removal(services: AppComponents, name: str, *, along_with: Collecti
     servers = {each: SERVERS[key].title for key, each in services.scheduler.manifest_of(name).servers}
     if "main_app" not in app and (servers := {each: servers[each] for each in servers if each in state.apps}):
         effects["servers"] = servers
-    if tokens := sorted(each.name for each in state.tokens.values() if app_of(each) == name and not each.is_session):
+    if tokens := sorted(each.name for each in _tokens_for(services, name) if not each.is_session):
         effects["tokens"] = tokens
     if users := accounts.limited_to(services, name):
         effects["users"] = users

@@ -60,7 +60,7 @@ async def roll_back_app(services: AppComponents, principal: Principal, request: 
     if app and target and request.to == app.current and request.restore_secrets and earlier_secrets(services, target):
         return await _restore_only(services, request, target)
     planned = services.scheduler.check_rollback(name, request.to)
-    if principal.app:
+    if principal.apps:
         await check_return_to(services, principal, planned.release, planned.manifest)
     if planned.manifest.container is not None:
         await check_rollback(services, planned.release)

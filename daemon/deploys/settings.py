@@ -145,7 +145,7 @@ async def _draft(services: AppComponents, caller: Caller, request: SettingsChang
         why = f"its current release is {draft.base.number}, not {request.base}"
         raise ConflictError(f"{name} was changed meanwhile", why=why, hint="review the changes again")
     await check_draft(services, caller.principal, draft)
-    if caller.principal.app:
+    if caller.principal.apps:
         from daemon.deploys.steps.app_limits import check_images
 
         await check_images(services, caller.principal, draft.manifest, draft.base.bundle, ())

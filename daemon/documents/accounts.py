@@ -12,7 +12,8 @@ class User(TypedDict):
 
     name: str  # Name used to sign in
     scope: Scope  # Permission that its sessions have; "deploy" if it is limited to an app
-    app: NotRequired[str]  # The only app that it may deploy and manage; absent in other accounts
+    apps: NotRequired[list[str]]  # The only apps that it may deploy and manage; absent in other accounts
+    app: NotRequired[str]  # The first of those
     state: Literal["active", "invited", "link-expired"]  # Only an active account has a password
     totp: bool  # True if signing in also needs a code from an authenticator app
     sessions: int  # Number of sessions that have not expired
@@ -46,7 +47,8 @@ class SignedIn(TypedDict):
     token: str  # Bearer token that every trusted node accepts; it is shown only once
     user: str  # Name of the user
     scope: Scope  # Permission that it grants; "deploy" if it is limited to an app
-    app: NotRequired[str]  # The only app that it may deploy and manage; absent in other sessions
+    apps: NotRequired[list[str]]  # The only apps that it may deploy and manage; absent in other sessions
+    app: NotRequired[str]  # The first of those
     expires_at: str  # Expiry time (ISO 8601, UTC)
     device: str  # Send it with later sign-ins, so that the failures of others at the same address do not delay them
 

@@ -68,7 +68,8 @@ class Token(TypedDict):
     kind: Literal["api", "browser"]  # Whether it is an API token or a browser sign-in
     name: str  # Name given at creation; for a browser, a description such as "Chrome on Linux"
     scopes: list[Scope]  # Permissions that it grants in the whole mesh; empty in a token for one app
-    app: NotRequired[str]  # The only app that it may deploy and manage; absent in other tokens
+    apps: NotRequired[list[str]]  # The only apps that it may deploy and manage; absent in other tokens
+    app: NotRequired[str]  # The first of those
     user: NotRequired[str]  # The account that it belongs to, and ends with; absent if there is none
     is_session: NotRequired[bool]  # True if that user got it by signing in; absent if there is no user
     feature_level: NotRequired[int]  # Of the mesh; only from /v1/session for such a token, which cannot read the status

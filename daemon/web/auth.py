@@ -11,11 +11,11 @@ import hashlib
 import hmac
 import os
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import field
 from functools import lru_cache
 
-from consensus.ledger.records import ApiToken
+from consensus.ledger.records import APP_SCOPE, ApiToken
 from daemon.documents.credentials import Scope
 from daemon.web.sign_ins import is_browser
 from mesh.dataclass import dataclass
@@ -25,10 +25,6 @@ from mesh.security.handshake_limits import source_of
 
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
 IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "read"}, "data": {"data", "read"}}
-
-APP_SCOPE = "app:"
-"""With an app's name, the only scope of a token for one app. No operation requires it, so everything is refused that
-`daemon.api.access.app_tokens` does not admit, also by an older node."""
 
 ADDRESSES_REMEMBERED_MAX = 4096
 PAUSE_S_MAX = 60.0
@@ -41,8 +37,8 @@ class Principal:
     name: str
     scopes: frozenset[str]
     token_id: str = ""  # of the token that says so; "" for the owner
-    app: str = ""  # the only app that it may see and change; "" if it has no such limit
-    processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of that app's processes, which count as it
+    apps: tuple[str, ...] = ()  # the only apps that it may see and change; empty if it has no such limit
+    processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of their processes, which count as them
     user: str = ""  # the account whose session or token it has; "" for the owner, and for tokens and links of no user
 
     @property
@@ -56,10 +52,14 @@ class Principal:
         """The id of its token if that is a user's, for the credentials that must end with that user."""
         return self.token_id if self.user else ""
 
+    @property
+    def apps_in_words(self) -> str:
+        return f"the {'app' if len(self.apps) == 1 else 'apps'} {', '.join(self.apps)}"
+
     def require(self, scope: str) -> None:
         """Raises RefusedError unless the principal has this scope."""
-        if scope not in self.scopes and self.app:
-            why = f"it may only deploy and manage the app {self.app}"
+        if scope not in self.scopes and self.apps:
+            why = f"it may only deploy and manage {self.apps_in_words}"
             raise RefusedError(f"permission denied for {self.name}", why=why, code="scope")
         if scope not in self.scopes:
             raise RefusedError(
@@ -165,12 +165,12 @@ def principal_of(token: ApiToken) -> Principal:
     """Return the caller who holds this API token, session or browser sign-in."""
     kind = "browser" if is_browser(token.token_id) else "token"
     name = f"user {token.user!r}" if token.is_session else f"{kind} {token.name!r}"
-    return Principal(name, granted(tuple(token.scopes)), token.token_id, app_of(token), user=token.user)
+    return Principal(name, granted(tuple(token.scopes)), token.token_id, apps_in(token.scopes), user=token.user)
 
 
-def app_of(token: ApiToken) -> str:
-    """Return the app to which a token is limited, or ""."""
-    return next((scope.removeprefix(APP_SCOPE) for scope in token.scopes if scope.startswith(APP_SCOPE)), "")
+def apps_in(scopes: Iterable[str]) -> tuple[str, ...]:
+    """Return the apps to which these scopes limit a token or a user."""
+    return tuple(scope.removeprefix(APP_SCOPE) for scope in scopes if scope.startswith(APP_SCOPE))
 
 
 @lru_cache(maxsize=64)

@@ -136,6 +136,37 @@ def test_a_user_for_one_app_reaches_only_it_and_a_removal_ends_a_terminal(mesh: 
 
 
 @pytest.mark.nightly
+def test_a_user_and_a_token_get_each_named_app_and_lose_a_removed_one(mesh: Cluster, tmp_path: Path) -> None:
+    first, second = mesh.nodes
+
+    def deploy(name: str) -> None:
+        (tmp_path / "app.yaml").write_text(f"name: {name}\nruntime: static\nreplicas: 0\n")
+        assert first.run("deploy", str(tmp_path), "--name", name).status == 0
+
+    def reached(token: str) -> list[str]:
+        mesh.wait_applied()
+        return [app for app in apps if request(second, "GET", f"/v1/apps/{app}", token=token).status == 200]
+
+    apps, flags = ("books", "calendar", "payroll"), ("--app", "calendar", "--app", "books")
+    for app in apps:
+        deploy(app)
+    assert "app 'typo' not found" in first.run("users", "add", "guest", *flags, "--app", "typo").err
+    choose_password(first, first.run("users", "add", "guest", *flags).out.strip())
+    assert "app books, app calendar" in first.run("users", "list").out
+    session = sign_in(first, "guest").json
+    tokens = [session["token"], first.run("auth", "tokens", "create", "both", *flags).out.strip()]
+    assert [session["apps"], *map(reached, tokens)] == [["books", "calendar"]] * 3
+
+    first.client.delete("/v1/apps/books")
+    deploy("books")
+    tokens.append(sign_in(first, "guest").json["token"])
+    assert list(map(reached, tokens)) == [["calendar"]] * 3
+    for app in apps:
+        first.client.delete(f"/v1/apps/{app}")
+    assert [request(first, "GET", "/v1/apps", token=token).refusal for token in tokens] == [ENDED] * 3
+    assert "guest" not in first.run("users", "list").out
+
+
 def test_a_new_password_ends_the_other_sessions_and_signing_out_ends_this_one(mesh: Cluster) -> None:
     node = mesh.nodes[0]
     add_user(node, "eve", scope="admin")

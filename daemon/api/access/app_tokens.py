@@ -30,12 +30,13 @@ CHECKED_BY_HANDLER = {
     "POST": ("/v1/apps", "/v1/apps/check", "/v1/apps/detect", "/v1/apps/plan", "/v1/bundles", "/v1/git/deploys"),
     "DELETE": ("/v1/jobs/{id}",),
 }
-"""These either concern no app, or their handlers look at `Principal.app`."""
+"""These either concern no app, or their handlers look at `Principal.apps`."""
 
 
 def admitted(principal: Principal, operation: Operation[Any], request: Request, state: LedgerState) -> Principal:
     """Give a token for one app the scopes for this request, if it may make it. Otherwise it keeps none."""
-    principal = replace(principal, processes=tuple(process_apps(state, principal.app)))
+    processes = tuple(each for app in principal.apps for each in process_apps(state, app))
+    principal = replace(principal, processes=processes)
     if operation.path in (f"/v1/apps/{{name}}{end}" for end in FOR_OWN_APP.get(operation.method, ())):
         require_own_app(principal, request.path_params["name"])
     elif operation.path == ELIGIBILITY:

@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
-from consensus.ledger.records import ApiToken
+from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL, ApiToken
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
-from daemon.web.auth import APP_SCOPE, SCOPES, app_of, make_token
+from daemon.web.auth import SCOPES, apps_in, make_token
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
+from mesh.levels import GATE
 
 LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
 """Ten years: longer than any token should live, and a time that a calendar can show."""
 
-CREATE = schema(("name", "life_ms"), name="string", scopes="string[]", app="string", life_ms="integer")
+CREATE = schema(("name", "life_ms"), name="string", scopes="string[]", app="string", apps="string[]", life_ms="integer")
 
 
 async def list_tokens(call: Call) -> Tokens:
@@ -36,8 +38,8 @@ def token_document(token: ApiToken) -> Token:
         "created_at": when(token.created_ms),
         "expires_at": when(token.expires_ms),
     }
-    if app := app_of(token):
-        document["app"] = app
+    if apps := apps_in(token.scopes):
+        document["app"], document["apps"] = apps[0], list(apps)
     if token.user:
         document["user"], document["is_session"] = token.user, token.is_session
     return document
@@ -46,8 +48,10 @@ def token_document(token: ApiToken) -> Token:
 async def create_token(call: Call) -> NewToken:
     wanted = await json_of(call, CREATE)
     scopes = tuple(sorted(set(wanted.get("scopes") or ())))
-    if wanted.get("app") is not None:
-        scopes = await scopes_for_app(call, wanted["app"], scopes)
+    if app_scopes := await scopes_for_apps(call, wanted):
+        if scopes:
+            raise UsageError("a token for one app cannot have scopes", why="they would apply to the whole mesh")
+        scopes = app_scopes
     elif not scopes or not set(scopes) <= set(SCOPES):
         raise UsageError("a token needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
     if not 1 <= len(wanted["name"]) <= 63 or not wanted["name"].isprintable():
@@ -61,15 +65,23 @@ async def create_token(call: Call) -> NewToken:
     return {"id": token_id, "token": text}
 
 
-async def scopes_for_app(call: Call, app: str, scopes: tuple[str, ...]) -> tuple[str, ...]:
-    if scopes:
-        raise UsageError("a token for one app cannot have scopes", why="they would apply to the whole mesh")
+async def scopes_for_apps(call: Call, wanted: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the scopes for a request's `app` and `apps`; none if it has neither."""
+    if wanted.get("apps") == []:
+        raise UsageError("field 'apps' must name at least one app")
+    apps = set(wanted.get("apps") or ())
+    if wanted.get("app") is not None:
+        apps.add(wanted["app"])
+    if not apps:
+        return ()
     ledger = call.services.ledger
     await ledger.read_barrier(deadline=change_deadline(call.services))
-    if app not in ledger.state.apps:
+    if len(apps) > 1:
+        GATE.require(SEVERAL_APPS_LEVEL)
+    if missing := apps - ledger.state.apps.keys():
         hint = "deploy it once yourself; that decides what the token may give it"
-        raise MissingError(f"app {app[:80]!r} not found", hint=hint)
-    return (APP_SCOPE + app,)
+        raise MissingError(f"app {min(missing)[:80]!r} not found", hint=hint)
+    return tuple(APP_SCOPE + app for app in sorted(apps))
 
 
 async def revoke_token(call: Call) -> TokenRevoked:

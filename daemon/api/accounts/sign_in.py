@@ -52,8 +52,8 @@ async def sign_in(call: Call) -> SignedIn:
         "expires_at": when(session.expires_ms),
         "device": account.new_device(),
     }
-    if "app" in user:
-        answer["app"] = user["app"]
+    if "apps" in user:
+        answer["app"], answer["apps"] = user["app"], user["apps"]
     return answer
 
 
@@ -80,7 +80,7 @@ async def open_session(call: Call, fields: dict[str, Any], session: ApiToken) ->
         return store.Change(
             replace(account, totp_step=step, signed_in_ms=now_ms),
             revoked=tuple(each.token_id for each in sessions if each not in kept),
-            session=replace(session, scopes=(account.scope,), user=name, is_session=True),
+            session=replace(session, scopes=account.scopes, user=name, is_session=True),
             life_ms=SESSION_LIFE_MS,
         )
 
@@ -92,7 +92,7 @@ async def open_session(call: Call, fields: dict[str, Any], session: ApiToken) ->
 
 
 def _principal(account: Account, token_id: str = "") -> Principal:
-    return Principal(f"user {account.name!r}", granted((account.scope,)), token_id, user=account.name)
+    return Principal(f"user {account.name!r}", granted(account.scopes), token_id, user=account.name)
 
 
 async def check_password(call: Call, name: str, password: str, proven_client: str) -> Account:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from daemon.accounts import store
 from daemon.accounts.record import Account, checked_name, normal_name
-from daemon.api.access.tokens import scopes_for_app
+from daemon.api.access.tokens import scopes_for_apps
 from daemon.api.accounts.routes import NEW_USER
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.accounts import User, UserChanged, UserLink, Users
-from daemon.web.auth import APP_SCOPE, SCOPES, check_alive
+from daemon.web.auth import SCOPES, apps_in, check_alive
 from mesh.errors import ConflictError, ExhaustedError, UsageError
 
 USERS_MAX = 50
@@ -34,18 +34,19 @@ def user_document(core: NodeCore, account: Account, now_ms: int) -> User:
         "created_at": when(account.created_ms),
         "signed_in_at": when(account.signed_in_ms) if account.signed_in_ms else None,
     }
-    if account.scope.startswith(APP_SCOPE):
-        document["app"] = account.scope.removeprefix(APP_SCOPE)
+    if apps := apps_in(account.scopes):
+        document["app"], document["apps"] = apps[0], list(apps)
     return document
 
 
 async def add_user(call: Call) -> UserLink:
     wanted = await json_of(call, NEW_USER)
     name, scope = checked_name(wanted["name"]), wanted.get("scope")
-    if (scope is None) == (wanted.get("app") is None):
+    app_scopes = await scopes_for_apps(call, wanted)
+    if (scope is None) != bool(app_scopes):
         raise UsageError("a user needs either a scope or an app")
     if scope is None:
-        (scope,) = await scopes_for_app(call, wanted["app"], ())
+        scope = " ".join(app_scopes)
     elif scope not in SCOPES:
         raise UsageError(f"invalid scope {scope[:40]!r}", why=f"valid scopes: {', '.join(SCOPES)}")
     now_ms, code = await call.services.leaders_clock.now_ms(), ""

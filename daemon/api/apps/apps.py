@@ -64,9 +64,9 @@ ROLLBACK = schema((), to="integer", restore_secrets="boolean", dry_run="boolean"
 
 
 async def list_apps(call: Call) -> Apps:
-    state, own = call.services.ledger.state, call.principal.app
+    state, own = call.services.ledger.state, call.principal.apps
     if own:
-        names = [name for name in (own, *call.principal.processes) if name in state.apps]
+        names = [name for name in (*own, *call.principal.processes) if name in state.apps]
         return {"apps": [app_summary(call.services, name) for name in names], "sites": []}
     return {"apps": [app_summary(call.services, name) for name in sorted(state.apps)], "sites": site_documents(state)}
 
@@ -121,7 +121,7 @@ async def check_manifest(call: Call) -> CheckedManifest:
     manifest = parse_manifest(text)
     deadline = None if call.services.ledger.leader is None else change_deadline(call.services)  # it needs no quorum
     await check_same_project(call.services, call.principal, AppYaml(text), claim_in(wanted), deadline=deadline)
-    if not call.principal.app:  # the error would name another app
+    if not call.principal.apps:  # the error would name another app
         await check_domains(call.services, manifest, text)
     return {
         "name": manifest.name,

@@ -37,7 +37,8 @@ async def detect_app(call: Call) -> Detection:
     name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
     if (image := request.get("image")) is not None:
         return detect_image(image, name)
-    visible = {call.principal.app, *call.principal.processes} & state.apps.keys() if call.principal.app else state.apps
+    own = {*call.principal.apps, *call.principal.processes}
+    visible = own & state.apps.keys() if own else state.apps
     names = app_names(request["folder"], name, process)
     deployed = {one: _deployed(call, one) for one in names if one in visible}
     app = deployed.get(names[0]) if names else None

@@ -21,7 +21,13 @@ async def deploy_repository(call: Call) -> Lines[DeployLine]:
     ref, path, process = wanted.get("ref") or "", wanted.get("path") or ".", wanted.get("process") or ""
     source = GitSource(wanted["url"], ref, path, process, wanted.get("dockerfile"))
     check_source(source)
-    if name := wanted.get("name") or call.principal.app:
+    name, own = wanted.get("name") or "", call.principal.apps
+    if own and not name:
+        if len(own) > 1:
+            why = f"{call.principal.name} is for {call.principal.apps_in_words}"
+            raise UsageError("cannot tell which app to deploy", why=why, hint="add `--name APP` (API: name)")
+        name = own[0]
+    if name:
         check_name(name)
     refresh, follow, poll_s = bool(wanted.get("refresh_packages")), bool(wanted.get("follow")), wanted.get("poll_s")
     if poll_s is not None and not follow:

@@ -54,7 +54,7 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
         raise ConflictError(f"cannot add {draft.joining.app} to {main.name}", why=why, hint=hint)
     known = {} if draft.base is None else listed_apps(decode_manifest(draft.base.manifest))
     for app, file in process_files(main, draft.written).items():
-        if app not in state.apps and (principal.app or (main.origin.is_change and app in known)):
+        if app not in state.apps and (principal.apps or (main.origin.is_change and app in known)):
             checked.notices.append(f"{app} was removed; it comes back when the owner deploys {main.name}")
             continue
         edits = draft.joining.edits if draft.joining is not None and draft.joining.app == app else {}
@@ -112,7 +112,7 @@ async def plan_processes(
 def _check_adoption(services: AppComponents, principal: Principal, draft: Draft, process: Manifest) -> None:
     state, main, app = services.ledger.state, draft.manifest.name, process.name
     is_named = draft.joining is not None and draft.joining.app == app
-    if principal.app or not (
+    if principal.apps or not (
         is_named or is_related(current_release(state, app), process.command, main, releases_of(state, main))
     ):
         why = f"an app of that name exists, and does not belong to {main}"

@@ -44,7 +44,7 @@ def check_access(services: AppComponents, principal: Principal, manifest: Manife
     }
     if state.postgres.database_of(name) is not None:  # `db move` gives it one without a release
         given.add(POSTGRES_DATABASE)
-    _refuse(services, principal, (access_of(manifest) - given).union(*(loosened(each, manifest) for each in granting)))
+    _refuse(principal, name, (access_of(manifest) - given).union(*(loosened(each, manifest) for each in granting)))
 
 
 async def check_images(
@@ -52,14 +52,14 @@ async def check_images(
 ) -> None:
     """Refuse stored images, and a registry login for an image that the app has not been given."""
     if stored:
-        _refuse(services, principal, {"an image from the mesh's store"})
+        _refuse(principal, manifest.name, {"an image from the mesh's store"})
     hosts = set(RegistryLogins(services.ledger, services.keys).hosts())
     if services.config.network.registries.hub_mirror.partition("/")[0] in hosts:
         hosts.add(DOCKER_HUB)  # its images are pulled with the mirror's login
     if hosts and (wanted := await _private_images(services, manifest, bundle, hosts)):
         for release in _granting(services, manifest.name):
             given = await _private_images(services, decode_manifest(release.manifest), release.bundle, hosts)
-            _refuse(services, principal, {f"the registry login for {name}" for name in wanted - given})
+            _refuse(principal, manifest.name, {f"the registry login for {name}" for name in wanted - given})
 
 
 async def check_return_to(services: AppComponents, principal: Principal, target: Release, manifest: Manifest) -> None:
@@ -67,7 +67,7 @@ async def check_return_to(services: AppComponents, principal: Principal, target:
     check_access(services, principal, manifest)
     await check_images(services, principal, manifest, target.bundle, ())
     if has_left_repository(services, target):
-        _refuse(services, principal, {f"the repository {manifest.commit.repository}"})
+        _refuse(principal, manifest.name, {f"the repository {manifest.commit.repository}"})
 
 
 def has_left_repository(services: AppComponents, release: Release) -> bool:
@@ -128,9 +128,9 @@ def _base_images(source: Path, file: Dockerfile) -> set[str]:
     return references
 
 
-def _refuse(services: AppComponents, principal: Principal, added: Collection[str]) -> None:
+def _refuse(principal: Principal, app: str, added: Collection[str]) -> None:
     if added:
         more = f" and {len(added) - NAMED_MAX} more" if len(added) > NAMED_MAX else ""
-        why = f"the release would give {principal.app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
+        why = f"the release would give {app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
         hint = "deploy this version once as the owner, or with a token that has the scope deploy"
         raise RefusedError(f"permission denied for {principal.name}", why=why, hint=hint, code="scope.app")

@@ -22,7 +22,7 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
     """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
     from scheduler.shared_data import check_shared_data
 
-    if principal.app:
+    if principal.apps:
         from daemon.deploys.steps.app_limits import check_access
 
         check_access(services, principal, draft.manifest)

@@ -43,7 +43,7 @@ async def check_same_project(
 
     Without a deadline, the answer may be out of date.
     """
-    if claim.identity is None or claim.may_replace or principal.app:  # such a token names its app
+    if claim.identity is None or claim.may_replace or principal.apps:  # such a token names its app
         return
     name = file.manifest.name
     if deadline is not None:

@@ -110,7 +110,7 @@ async def _install(
     services: AppComponents, caller: Caller, app: str, server: Server, name: str, emit: Emit[DeployLine]
 ) -> None:
     lines = list[CatalogLine]()
-    if caller.principal.app:
+    if caller.principal.apps:
         raise MissingError(
             f"the {server.title} {name} was removed", hint=f"deploy {app} once as the owner, to install it again"
         )

@@ -21,8 +21,8 @@ export interface Session {
   user: string | null;
   /** The user whose removal ends this sign-in: the same one, or the creator of its link or token. */
   owner: string | null;
-  /** The only app that this sign-in may manage. */
-  app: string | null;
+  /** The only apps that this sign-in may manage. */
+  apps: string[] | null;
   /** The code of the link with which a user is about to choose a password. */
   welcome: string | null;
   /** Why the browser is signed out; null if it never signed in or the user signed out. */
@@ -36,7 +36,7 @@ const SIGNED_OUT: Omit<Session, "welcome"> = {
   tokenId: null,
   user: null,
   owner: null,
-  app: null,
+  apps: null,
   problem: null,
 };
 const RENEW_EARLY_MS = 180_000;
@@ -290,7 +290,7 @@ function show(record: Token): void {
     tokenId: record.id,
     user: record.is_session ? (record.user ?? null) : null,
     owner: record.user ?? null,
-    app: record.app ?? null,
+    apps: record.apps ?? null,
     problem: null,
   });
 }

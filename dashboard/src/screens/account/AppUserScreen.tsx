@@ -15,49 +15,57 @@ import { RestartDialog } from "@/screens/apps/RestartDialog";
 import { signOut } from "@/session/session";
 import { Logo } from "@/shell/Logo";
 
-/** The whole page of a user who is limited to one app. The other screens need to read the mesh. */
-export function AppUserScreen({ user, name }: { user: string; name: string }) {
-  const load = (signal: AbortSignal) => call(api.GET("/v1/apps/{name}", { params: { path: { name } }, signal }));
-  const app = useQuery(name, load, { refreshMs: 3_000 });
-  const [isRestarting, setRestarting] = useState(false);
+/** The whole page of a user who is limited to some apps. The other screens need to read the mesh. */
+export function AppUserScreen({ user, apps }: { user: string; apps: string[] }) {
   const leave = useAction(signOut);
   return (
     <main className="mx-auto flex max-w-3xl flex-col gap-4 p-4">
       <Logo />
       <ProblemAlert error={leave.error} />
       <Page
-        title={name}
-        badge={app.data && <AppStateBadge app={app.data} />}
-        description={`You are signed in as ${user}, and can manage only this app.`}
+        title={apps.join(", ")}
+        description={`You are signed in as ${user}, and can manage only ${apps.length === 1 ? "this app" : "these apps"}.`}
         actions={
           <Button variant="outline" onClick={() => void leave.run()}>
             Sign out
           </Button>
         }
       >
-        <Card>
-          <CardHeader title="App" description="To deploy it, change its settings or read its logs, use the CLI.">
-            <Button variant="outline" size="sm" disabled={!app.data} onClick={() => setRestarting(true)}>
-              Restart
-            </Button>
-          </CardHeader>
-          <Loadable state={app}>
-            {(data) => (
-              <CardContent className="grid gap-3">
-                <Facts
-                  items={[
-                    ["Release", data.release],
-                    ["Healthy", `${data.healthy} of ${plural(data.replicas, "replica")}`],
-                  ]}
-                />
-                <Command text={command("auth", "login", "--mesh", location.origin)} />
-                {isRestarting && <RestartDialog app={data} onClose={() => setRestarting(false)} />}
-              </CardContent>
-            )}
-          </Loadable>
-        </Card>
+        {apps.map((name) => (
+          <AppCard key={name} name={name} />
+        ))}
         <AccountCards />
       </Page>
     </main>
+  );
+}
+
+function AppCard({ name }: { name: string }) {
+  const load = (signal: AbortSignal) => call(api.GET("/v1/apps/{name}", { params: { path: { name } }, signal }));
+  const app = useQuery(name, load, { refreshMs: 3_000 });
+  const [isRestarting, setRestarting] = useState(false);
+  return (
+    <Card>
+      <CardHeader title={`App ${name}`} description="To deploy it, change its settings or read its logs, use the CLI.">
+        <Button variant="outline" size="sm" disabled={!app.data} onClick={() => setRestarting(true)}>
+          Restart
+        </Button>
+      </CardHeader>
+      <Loadable state={app}>
+        {(data) => (
+          <CardContent className="grid gap-3">
+            <Facts
+              items={[
+                ["State", <AppStateBadge key="state" app={data} />],
+                ["Release", data.release],
+                ["Healthy", `${data.healthy} of ${plural(data.replicas, "replica")}`],
+              ]}
+            />
+            <Command text={command("auth", "login", "--mesh", location.origin)} />
+            {isRestarting && <RestartDialog app={data} onClose={() => setRestarting(false)} />}
+          </CardContent>
+        )}
+      </Loadable>
+    </Card>
   );
 }

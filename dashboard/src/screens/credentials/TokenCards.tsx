@@ -104,7 +104,7 @@ function TokenList({ kind, label, empty }: { kind: Token["kind"]; label: string;
 function TokenRow({ token, onRevoke }: { token: Token; onRevoke: () => void }) {
   const isOwn = useSession((session) => session.tokenId === token.id);
   const isExpired = Date.parse(token.expires_at) <= useNow();
-  const scopes = (token.app ? [`app ${token.app}`] : token.scopes).map((scope) => (
+  const scopes = (token.apps?.map((app) => `app ${app}`) ?? token.scopes).map((scope) => (
     <Badge key={scope} tone={scope === "admin" ? "warning" : "neutral"}>
       {scope}
     </Badge>

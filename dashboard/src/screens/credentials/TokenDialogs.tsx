@@ -10,6 +10,7 @@ import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Checkbox, Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import { FurtherApps } from "@/screens/credentials/FurtherApps";
 import { type Lifetime, parseLifetime } from "@/screens/credentials/lifetime";
 import { LifetimeField } from "@/screens/credentials/LifetimeField";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
@@ -32,12 +33,14 @@ export function CreateTokenDialog({ onClose }: { onClose: () => void }) {
   const [scopes, setScopes] = useState<Scope[]>(["read"]);
   const [lifetime, setLifetime] = useState<Lifetime>("90d");
   const apps = useLive("apps").data?.apps ?? [];
-  const [app, setApp] = useState("");
+  const [chosen, setChosen] = useState<string[]>([]);
+  const app = chosen[0] ?? "";
   const name = typedName.trim();
   const nameError = [...name].length > NAME_MAX ? `A name has at most ${NAME_MAX} characters.` : undefined;
-  const flags = [...(app ? ["--app", app] : scopes.flatMap((scope) => ["--scope", scope])), "--expires", lifetime];
+  const rights = app ? chosen.flatMap((each) => ["--app", each]) : scopes.flatMap((scope) => ["--scope", scope]);
+  const flags = [...rights, "--expires", lifetime];
   const words = name.startsWith("-") ? [...flags, "--", name] : [name || "NAME", ...flags];
-  const body = { name, ...(app ? { app } : { scopes }), life_ms: parseLifetime(lifetime).ms };
+  const body = { name, ...(app ? { apps: chosen } : { scopes }), life_ms: parseLifetime(lifetime).ms };
   return (
     <RevealDialog
       title="Create an API token"
@@ -53,7 +56,7 @@ export function CreateTokenDialog({ onClose }: { onClose: () => void }) {
         <Input value={typedName} placeholder="ci" onChange={(event) => setName(event.target.value)} />
       </Field>
       <Field label="Applies to" hint={app && "It can deploy this app, but cannot give it access that it lacks now."}>
-        <Select value={app} onChange={(event) => setApp(event.target.value)}>
+        <Select value={app} onChange={({ target }) => setChosen(target.value ? [target.value] : [])}>
           <option value="">The whole mesh</option>
           {apps.map((each) => (
             <option key={each.name} value={each.name}>
@@ -62,6 +65,7 @@ export function CreateTokenDialog({ onClose }: { onClose: () => void }) {
           ))}
         </Select>
       </Field>
+      <FurtherApps names={apps.map((each) => each.name)} chosen={chosen} onChange={setChosen} />
       <fieldset hidden={app !== ""} className="grid gap-2">
         <legend className="mb-1.5 font-medium">Scopes</legend>
         {SCOPES.map(([scope, hint]) => (

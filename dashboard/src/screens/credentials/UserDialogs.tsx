@@ -10,6 +10,7 @@ import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import { FurtherApps } from "@/screens/credentials/FurtherApps";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { SCOPES } from "@/screens/credentials/TokenDialogs";
 import { useSession } from "@/session/session";
@@ -23,16 +24,22 @@ export function AddUserDialog({ onClose }: { onClose: () => void }) {
   const [right, setRight] = useState("read");
   const apps = useLive("apps").data?.apps ?? [];
   const name = typedName.trim().toLowerCase();
-  const app = right.startsWith("app:") ? right.slice("app:".length) : undefined;
+  const [chosen, setChosen] = useState<string[]>([]);
+  const choose = (value: string) => {
+    setRight(value);
+    setChosen(value.startsWith("app:") ? [value.slice("app:".length)] : []);
+  };
+  const flags = chosen.length > 0 ? chosen.flatMap((app) => ["--app", app]) : ["--scope", right];
+  const body = chosen.length > 0 ? { name, apps: chosen } : { name, scope: right };
   const hint = SCOPES.find(([scope]) => scope === right)?.[1] ?? "Deploy and manage this app, and see nothing else.";
   return (
     <RevealDialog
       title="Add a user"
       description="You get a link with which the user chooses a password."
-      command={command("users", "add", NAME.test(name) ? name : "NAME", ...(app ? ["--app", app] : ["--scope", right]))}
+      command={command("users", "add", NAME.test(name) ? name : "NAME", ...flags)}
       submitLabel="Add user"
       canSubmit={NAME.test(name)}
-      create={() => call(api.POST("/v1/users", { body: app ? { name, app } : { name, scope: right } }))}
+      create={() => call(api.POST("/v1/users", { body }))}
       reveal={(link) => <LinkDialog link={link} onClose={onClose} />}
       onClose={onClose}
     >
@@ -40,7 +47,7 @@ export function AddUserDialog({ onClose }: { onClose: () => void }) {
         <Input value={typedName} onChange={(event) => setName(event.target.value)} />
       </Field>
       <Field label="Scope" hint={hint}>
-        <Select value={right} onChange={(event) => setRight(event.target.value)}>
+        <Select value={right} onChange={(event) => choose(event.target.value)}>
           {SCOPES.map(([scope]) => (
             <option key={scope}>{scope}</option>
           ))}
@@ -51,6 +58,7 @@ export function AddUserDialog({ onClose }: { onClose: () => void }) {
           ))}
         </Select>
       </Field>
+      <FurtherApps names={apps.map((each) => each.name)} chosen={chosen} onChange={setChosen} />
     </RevealDialog>
   );
 }

@@ -70,9 +70,11 @@ function UserRow({ user, choose }: { user: User; choose: (choice: Choice) => voi
       <div className="min-w-0">
         <div className="flex flex-wrap items-center gap-x-2">
           <span className="font-medium wrap-anywhere">{name}</span>
-          <Badge tone={user.scope === "admin" ? "warning" : "neutral"}>
-            {user.app ? `app ${user.app}` : user.scope}
-          </Badge>
+          {(user.apps?.map((app) => `app ${app}`) ?? [user.scope]).map((right) => (
+            <Badge key={right} tone={right === "admin" ? "warning" : "neutral"}>
+              {right}
+            </Badge>
+          ))}
           {user.totp && <Badge tone="success">Codes</Badge>}
         </div>
         <div className="text-[13px] text-muted-foreground">

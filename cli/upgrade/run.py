@@ -16,6 +16,7 @@ from cli import output
 from cli.options import duration_ms, home_of, is_linux
 from cli.ssh.connection import AGAIN, ssh_command
 from cli.upgrade import full_restart
+from cli.upgrade.access_changes import access_changes
 from cli.upgrade.installing import Installer
 from cli.upgrade.machines import LOCAL, Machine
 from cli.upgrade.rollout import POLL_S, Broken, Rollout
@@ -128,6 +129,9 @@ class Run:
                 raise RefusedError(what, why=why, hint="give a newer build", code="upgrade.too-old")
             if not machine.can_return and machine.release != source.release and machine not in old:
                 output.warn(f"{machine.name} cannot return to {machine.version}, because its files have been replaced")
+        for notice in access_changes(self._machines, source):
+            output.warn(notice)
+            self._rollout.notices.append(notice)  # the report repeats it, minutes later
         if any(each.is_trusted for each in old):
             full_restart.check_all_reached(self._machines, source)
             full_restart.check_no_old_relay(self._machines, source)

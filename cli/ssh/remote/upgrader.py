@@ -99,6 +99,9 @@ class Upgrader(Agent):
         nodes = [{key: node.get(key) for key in keys} for node in daemon.get("/v1/nodes")["nodes"]]
         return {"nodes": nodes, "feature_level": daemon.get("/v1/status")["mesh"]["feature_level"]}
 
+    def get(self, path: str) -> Answer:
+        return {"answer": self._switch.daemon.get(path)}
+
     def links(self) -> Answer:
         """List the mesh's links. A version without hosted nodes has no such route, and relays through none."""
         daemon = self._switch.daemon

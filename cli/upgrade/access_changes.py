@@ -1,0 +1,85 @@
+"""Tells the owner how an upgrade changes who can reach what. It reads only what the API of the old nodes gives."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from cli.upgrade.machines import Machine
+from cli.upgrade.source import Source
+from daemon.base.escaping import one_line
+from mesh.errors import FailedError
+
+PRIVATE_BY_DEFAULT = 31
+"""The feature level of the release that changes access."""
+
+Get = Callable[[str], Any]
+"""Returns an old node's answer to a GET request for a path."""
+
+Document = Mapping[str, Any]
+
+
+def access_changes(machines: Sequence[Machine], source: Source) -> list[str]:
+    """Return one notice for each change, or none if no trusted node of an earlier release is left."""
+    old = [each for each in machines if each.is_trusted and each.level < PRIVATE_BY_DEFAULT <= source.level]
+    pending = [each for each in old if each.release != source.release]
+    if not pending:
+        return []
+
+    def get(path: str) -> Any:
+        return pending[0].call("get", path=path)["answer"]
+
+    try:
+        return [one_line(notice) for notice in closed_apps(get)]
+    except FailedError as error:  # an upgrade may be the cure for a node that does not answer
+        return [f"cannot tell which apps outside visitors will no longer reach: {error}"]
+
+
+def closed_apps(get: Get) -> list[str]:
+    """Name each app that outside visitors will no longer reach somewhere, and the command that publishes it."""
+    apps = [get(f"/v1/apps/{each['name']}") for each in get("/v1/apps")["apps"]]
+    status = get("/v1/status")
+    has_unchosen = _has_unchosen_node(status, apps)
+    notices = []
+    for app in apps:
+        if _setting(app, "public") == "true":
+            continue
+        places = []
+        if has_unchosen and app.get("urls") and _setting(app, "http.allow") != "inside":
+            places.append(f"/apps/{app['name']}/")
+        if has_unchosen:
+            places += _open_ports(app)
+        if places:
+            notices.append(
+                f"outside visitors will no longer reach {app['name']} at {', '.join(places)}; "
+                f"to publish it, run `freecloud apps set {app['name']} public=true`"
+            )
+    return notices
+
+
+def _has_unchosen_node(status: Document, apps: Sequence[Document]) -> bool:
+    """Check whether a node serves private apps to everyone although its owner has not chosen `--expose all`."""
+    if status["node"].get("feature_level", 0) < PRIVATE_BY_DEFAULT - 1:  # it has no such setting
+        return not status["node"]["addresses"]["ingress"].startswith(("127.", "[::1]"))
+    if "exposure" in status:
+        return True
+    running = [app for app in apps if app.get("urls") and not app.get("stopped")]
+    if any(not (_setting(app, "http.password") or _setting(app, "http.allow")) for app in running):
+        return False
+    # That field leaves out stopped apps and those with access rules. For these, 0.3.0 has only a sentence.
+    sentences = " ".join(app.get("access", "") for app in apps)
+    return " through " in sentences and "`--expose all`" not in sentences
+
+
+def _open_ports(app: Document) -> list[str]:
+    """List the published ports that accept outside clients now."""
+    found = []
+    for port in app.get("published", ()):
+        is_loopback = (port["address"] or "").startswith(("127.", "[::1]"))
+        if port["state"] == "open" and not (is_loopback or port.get("inside_only")):
+            found.append(f"{port.get('protocol', 'tcp').upper()} port {port['port']}")
+    return list(dict.fromkeys(found))
+
+
+def _setting(app: Document, key: str) -> str:
+    return next((str(each["value"]) for each in app.get("settings", ()) if each["key"] == key), "")

@@ -1,0 +1,50 @@
+"""What `freecloud upgrade` says about the apps of a node of the last release."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from bench.meshes import scratch
+from cli.upgrade.access_changes import closed_apps
+from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.front import deploy_app
+from tests.e2e.ports import deploy_echo
+from tests.old_versions import LAST_RELEASE, NoHistory, unpack
+from tests.tiers import missing_data
+
+pytestmark = pytest.mark.nightly
+
+
+@pytest.fixture
+def node() -> Iterator[Daemon]:
+    with scratch() as folder, cluster(folder) as mesh:
+        try:
+            mesh.environment |= unpack(folder / "old", LAST_RELEASE)
+        except NoHistory as error:
+            missing_data(str(error))
+        yield mesh.add("--ingress", "0.0.0.0:0")
+
+
+def closed(node: Daemon) -> list[str]:
+    return [each.removeprefix("outside visitors will no longer reach ") for each in closed_apps(node.client.get)]
+
+
+def test_it_names_the_apps_and_ports_that_close_unless_the_owner_has_chosen(node: Daemon) -> None:
+    assert node.run("secrets", "set", "WORD", stdin="a password").status == 0
+    deploy_app(node, "wiki", http={"password": "WORD"})
+    wiki = "wiki at /apps/wiki/; to publish it, run `freecloud apps set wiki public=true`"
+    assert closed(node) == [wiki]
+
+    deploy_app(node, "shop", public=True, publish=18071)
+    deploy_app(node, "family", http={"allow": ["inside"]})
+    assert deploy_echo(node, node.home.parent, "echo", "publish: 18072").status == 0
+    echo = "echo at TCP port 18072; to publish it, run `freecloud apps set echo public=true`"
+    assert closed(node) == [echo, wiki]
+    assert node.run("apps", "set", "echo", "public=true").status == 0
+    assert closed(node) == [wiki]
+
+    assert node.run("down", "--now").status == 0
+    assert node.up("--expose", "all").status == 0
+    wait_until("no app closes", lambda: closed(node) == [])

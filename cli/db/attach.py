@@ -77,7 +77,7 @@ def attach(options: argparse.Namespace) -> int:
     output.sentence(f"attached {name} ({answer['version']}) as {role}")
     if size is None and not options.replace:
         output.note(f"connect with `freecloud db shell --database {name}`")
-        output.note(f"admit another role with `freecloud db query 'GRANT CONNECT ON DATABASE \"{name}\" TO NAME'`")
+        output.note(f"give a role full access with `freecloud db query 'GRANT ALL ON DATABASE \"{name}\" TO NAME'`")
     _note_direct(answer)
     return 0
 

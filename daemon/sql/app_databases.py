@@ -24,7 +24,7 @@ from daemon.sql.replica_secrets import replica_variables, role_of
 from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError
-from scheduler.manifest.manifest import DATABASE, DIRECT, ENGINE
+from scheduler.manifest.manifest import DATABASE, DIRECT, ENGINE, decode_manifest
 from scheduler.shared_databases import bound_database, check_engine_owner, databases_in_use
 
 PASSWORD_BYTES = 24
@@ -78,24 +78,24 @@ class AppDatabases:
         if database is None:
             await self._tell(f"CREATE SCHEMA IF NOT EXISTS {role} AUTHORIZATION {role}", deadline)
         else:
-            await self._tell(f'GRANT CONNECT ON DATABASE "{database.name}" TO {role}', deadline)
+            await self._tell(f'GRANT ALL ON DATABASE "{database.name}" TO {role}', deadline)
 
     async def grant(self, app: str, database: str, *, deadline: float) -> None:
-        """Give an app its role, and the CONNECT privilege on an attached or managed database."""
+        """Give an app its role, and full access to an attached or managed database."""
         await self._open_role(app, deadline)
-        await self._tell(f'GRANT CONNECT ON DATABASE "{database}" TO {role_of(app)}', deadline)
+        await self._tell(f'GRANT ALL ON DATABASE "{database}" TO {role_of(app)}', deadline)
 
     async def revoke_unused(self, app: str, *, deadline: float) -> None:
-        """Revoke an app's access to the managed databases that it has named as its engine but no longer uses."""
+        """Revoke an app's access to the databases that it has named as its engine but no longer uses."""
         state = self._ledger.state
-        named = {
-            name
-            for name, each in state.postgres.databases.items()
-            if ENGINE + name in state.secrets and each.app != app
-        }
+        named = {name.removeprefix(ENGINE) for name in state.secrets if name.startswith(ENGINE)}
+        if app in state.apps:  # it keeps an attached database that its owner has granted it by hand
+            own = {decode_manifest(each.manifest).engine for each in state.releases.values() if each.app == app}
+            named &= own | state.postgres.databases.keys()
+        named -= {name for name, each in state.postgres.databases.items() if each.app == app}
         for database in sorted(named - databases_in_use(state, app)):
             try:
-                await self._tell(f'REVOKE CONNECT ON DATABASE "{database}" FROM {role_of(app)}', deadline)
+                await self._tell(f'REVOKE ALL ON DATABASE "{database}" FROM {role_of(app)}', deadline)
             except SqlError as error:
                 if error.sqlstate not in (NO_ROLE, NO_DATABASE):
                     raise

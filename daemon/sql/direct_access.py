@@ -71,7 +71,7 @@ async def risks(instance: Instance) -> list[str]:
     """Say who can now read the URL, and why a container may be unable to use it."""
     found = [
         f"the hosting provider can read the URL of {instance.name} with its password, and so can any token that can "
-        "deploy; it opens all that this user may reach on that server, also from outside the mesh"
+        "deploy an app that uses it; it opens all that this user may reach on that server, also from outside the mesh"
     ]
     hosts = {instance.host} if is_local_host(instance.host) else await resolve(instance.host)
     if hosts and all(map(is_local_host, hosts)):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import ssl
 from contextlib import closing
+from dataclasses import replace
 from ipaddress import ip_address
 
+from daemon.base.resolving import resolve
+from daemon.sql.direct_variables import is_local_host
 from mesh.dataclass import dataclass
 from mesh.errors import RefusedError, UnavailableError
-from query.attached.address import Address
+from query.attached.address import UNVERIFIED_MODES, Address
 from query.attached.client import InstanceClient
 from query.errors import SqlError
 
@@ -24,6 +27,19 @@ class Checked:
 
     version: str
     warnings: tuple[str, ...]
+
+
+async def with_verification(address: Address) -> Address:
+    """Verify a server's certificate, unless all its addresses are private or its URL opts out.
+
+    `sslmode=require` is no such choice, because providers put it into the URLs that they hand out.
+    """
+    if address.sslmode not in UNVERIFIED_MODES or address.may_skip_verification:
+        return address
+    hosts = await resolve(address.host)
+    if hosts and all(map(is_local_host, hosts)):
+        return address
+    return replace(address, sslmode="verify-full")
 
 
 def check_login(name: str, address: Address, *, is_holder: bool, has_other_nodes: bool) -> Checked:

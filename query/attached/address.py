@@ -21,7 +21,11 @@ CONNECT_S, CONNECT_S_MAX = 15, 60
 SYSTEM = "system"
 PEM = "-----BEGIN CERTIFICATE-----"
 
-SSL_MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+UNVERIFIED_MODES = ("allow", "prefer", "require")
+NO_VERIFY = "no-verify"
+"""As in node-postgres: TLS without verification, also at a public address. It is stored as `require`."""
+
+SSL_MODES = ("disable", *UNVERIFIED_MODES, NO_VERIFY, "verify-ca", "verify-full")
 BINDING_MODES = ("disable", "prefer", "require")
 
 KNOWN = frozenset(
@@ -54,6 +58,7 @@ class Address:
     application_name: str = ""
     connect_s: int = CONNECT_S
     is_pooled: bool = field(default=False, compare=False)  # the URL had pgbouncer=true, which `url` leaves out
+    may_skip_verification: bool = field(default=False, compare=False)  # the URL had sslmode=no-verify
 
     @property
     def place(self) -> str:
@@ -108,6 +113,7 @@ def parse_url(text: str, roots: str = "") -> Address:
         values.get("application_name", ""),
         _number(values, "connect_timeout", CONNECT_S, CONNECT_S_MAX, is_capped=True),
         values.get("pgbouncer", "").lower() == "true",
+        values.get("sslmode") == NO_VERIFY,
     )
     if len(address.url()) > URL_BYTES_MAX:
         raise _too_long()
@@ -184,13 +190,17 @@ def _tls(values: dict[str, str]) -> tuple[str, str]:
         if mode != "verify-full":
             raise _invalid("sslrootcert=system requires sslmode=verify-full")
         return mode, ""
+    if mode == NO_VERIFY:
+        if roots:
+            raise _invalid("sslmode=no-verify contradicts sslrootcert", "remove one of them")
+        return "require", ""
     if roots and PEM not in roots:
         hint = "`freecloud db attach` reads the file; API clients send its contents as `ca`"
         raise _invalid("sslrootcert is neither `system` nor a PEM certificate", hint)
     if mode == "verify-ca" and not roots:
         hint = "add sslrootcert=FILE, or use sslmode=verify-full with the system's CA certificates"
         raise _invalid("sslmode=verify-ca requires a CA certificate", hint)
-    return ("verify-ca" if roots and mode in ("allow", "prefer", "require") else mode), roots
+    return ("verify-ca" if roots and mode in UNVERIFIED_MODES else mode), roots
 
 
 def _choice(values: dict[str, str], name: str, choices: tuple[str, ...], default: str) -> str:

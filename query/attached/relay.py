@@ -78,6 +78,12 @@ class Relay(RelayedSession):
         self._connecting = trio.CancelScope()
         self._ending: FatalError | None = None
         self._is_cancelling = False
+        self.is_admitted: Callable[[], bool] = lambda: True
+
+    def end_if_revoked(self) -> None:
+        if not self.is_admitted():
+            what = f'terminating connection because access to database "{self.instance.name}" was revoked'
+            self.end(FatalError("57P01", what))
 
     def add_role_settings(self, settings: Iterable[tuple[str, str]]) -> None:
         """Start the session with what ALTER ROLE has set for the client's role. The client's own options win."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import trio
 
@@ -12,7 +12,9 @@ from query.attached.managed_relay import ManagedRelay
 from query.attached.relay import AttachedRelay, Relay
 from query.attached.scratch_relay import ScratchRelay
 from query.attached.urls import InstanceUrls
-from query.catalog.definitions import INSTANCE_SECRET
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import INSTANCE_SECRET, Role
+from query.catalog.privileges import FULL_ACCESS, may
 from query.errors import SqlError
 from query.pgwire.framing import FatalError
 
@@ -21,10 +23,10 @@ THREADS_MAX = 8
 
 
 class Relays:
-    """Counts the proxied sessions by role, and ends them when their database is detached or dropped."""
+    """Counts the proxied sessions by role, and ends them when their right or their database is gone."""
 
-    def __init__(self, urls: InstanceUrls) -> None:
-        self._urls = urls
+    def __init__(self, urls: InstanceUrls, read_catalog: Callable[[], Catalog]) -> None:
+        self._urls, self._read_catalog = urls, read_catalog
         self._managed = ManagedServer(urls.postgres_socket)
         self._roles: dict[Relay, int] = {}
         self._logins: dict[str, trio.CapacityLimiter] = {}
@@ -44,7 +46,7 @@ class Relays:
         *,
         is_reader: bool = False,
     ) -> Relay:
-        """Register a session for a role that has CONNECT, or with `is_reader` only SELECT. The caller must close it."""
+        """Register a session for a role that has ALL, or with `is_reader` only SELECT. The caller must close it."""
         assert instance.role == MANAGED or not is_reader, "only the managed server has a role for readers"
         if instance.role == HOLDER:
             what = f'database "{instance.name}" is not currently accepting connections'
@@ -56,9 +58,7 @@ class Relays:
         else:
             logins = self._logins.setdefault(instance.secret, trio.CapacityLimiter(THREADS_MAX))
             relay = AttachedRelay(instance, options, self._roles.__delitem__, self._urls, logins, self._cancels)
-        relay.add_role_settings(role_settings)
-        self._roles[relay] = role
-        return relay
+        return self._register(relay, role, role_settings, "r" if is_reader else FULL_ACCESS)
 
     async def scratch_parents(self, databases: Sequence[Instance]) -> list[Instance]:
         """Return those of these managed databases that may have scratch databases."""
@@ -76,7 +76,18 @@ class Relays:
         """Register a session on a scratch database of one of `parents`. Its login fails if there is none."""
         self._check_room()
         relay = ScratchRelay(name, parents, options, self._roles.__delitem__, self._urls, self._managed)
+        return self._register(relay, role, role_settings, FULL_ACCESS)
+
+    def _register(self, relay: Relay, role: int, role_settings: Iterable[tuple[str, str]], privilege: str) -> Relay:
+        def is_admitted() -> bool:
+            catalog = self._read_catalog()
+            login, database = catalog.find(role), catalog.find(relay.instance.oid)
+            if not isinstance(login, Role) or "l" not in login.attributes or not isinstance(database, Instance):
+                return False
+            return may(catalog, login, database, privilege) or may(catalog, login, database, FULL_ACCESS)
+
         relay.add_role_settings(role_settings)
+        relay.is_admitted = is_admitted
         self._roles[relay] = role
         return relay
 

@@ -117,7 +117,8 @@ def _offers_tls(connection: socket.socket, address: Address, deadline: float) ->
     if answer not in (b"S", b"N"):
         raise cannot_connect(address, "the server does not speak the PostgreSQL protocol", "Check the port.")
     if answer == b"N" and address.sslmode not in ("allow", "prefer"):
-        raise cannot_connect(address, f"the server does not support TLS, but sslmode is {address.sslmode}")
+        hint = "Turn TLS on there. With sslmode=disable instead, anybody on the way can read and change the data."
+        raise cannot_connect(address, f"the server does not support TLS, but sslmode is {address.sslmode}", hint)
     return answer == b"S"
 
 
@@ -149,7 +150,10 @@ def _remaining(deadline: float) -> float:
 
 def _failure(address: Address, error: OSError) -> SqlError:
     if isinstance(error, ssl.SSLCertVerificationError):
-        hint = "If the server has its own CA, add sslrootcert=FILE to the URL."
+        hint = (
+            "If the server has its own CA, add sslrootcert=FILE to the URL. "
+            "With sslmode=no-verify instead, anybody on the way to the server can pose as it."
+        )
         return cannot_connect(address, f"its certificate was rejected: {error.verify_message}", hint)
     if isinstance(error, NoIpv6Error):
         why = f"it has only IPv6 addresses, which this node cannot reach ({error.strerror})"

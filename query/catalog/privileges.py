@@ -116,6 +116,10 @@ def is_managed(found: Object) -> bool:
     return isinstance(found, Instance) and found.role == MANAGED
 
 
+FULL_ACCESS = "c"
+"""The stored letter of ALL on a managed or attached database, whose sessions share one role on its server."""
+
+
 def on_column(privilege: str, column: int) -> str:
     """The letter of a privilege on one column, by its number, alone."""
     return chr(_OF_COLUMNS_FROM + len(OF_COLUMNS) * column + OF_COLUMNS.index(privilege))
@@ -132,9 +136,17 @@ def grants_on(found: Grantable, column: int = 0) -> list[Grant]:
     kept = []
     for grant in found.grants:
         letters, passed_on = ("".join(_on(column, each)) for each in (grant.privileges, grant.grantable))
+        if isinstance(found, Instance):
+            letters, passed_on = _of_instance(letters), _of_instance(passed_on)
         if letters or not (column or grant.privileges):
             kept.append(Grant(grant.role, letters, passed_on, grant.grantor))
     return kept
+
+
+def _of_instance(stored: str) -> str:
+    """Return the privileges that the stored letters give on a managed or attached database."""
+    shown = "r" if "r" in stored else ""
+    return shown + ALL[Instance] if FULL_ACCESS in stored else shown
 
 
 def _on(column: int, letters: str) -> Iterator[str]:

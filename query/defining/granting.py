@@ -15,6 +15,7 @@ from query.catalog.definitions import (
     EnumType,
     Extension,
     Function,
+    Instance,
     Role,
     Schema,
     Sequence,
@@ -25,6 +26,7 @@ from query.catalog.definitions import Grant as GrantOf
 from query.catalog.privileges import (
     ALL,
     FOR_ALL,
+    FULL_ACCESS,
     OF_COLUMNS,
     PRIVILEGES,
     Grantable,
@@ -62,8 +64,8 @@ def grant(draft: Draft, statement: Grant) -> str:
         raise SqlError("0LP01", "grant options can only be granted to roles")
     for found in list(_objects(draft, statement)):
         letters = _letters(draft, statement.privileges, statement.kind, found)
-        if statement.revoke and is_managed(found) and any(each.name == "all" for each in statement.privileges):
-            letters += "r"
+        if isinstance(found, Instance):
+            letters = _instance_letters(found, letters, is_revoke=statement.revoke)
         if statement.revoke:  # what is taken of a table is taken of each of its columns
             given = {letter for each in found.grants for letter in each.privileges}
             letters += "".join(sorted(letter for letter in given if _is_part(letter, letters)))
@@ -76,16 +78,35 @@ def grant(draft: Draft, statement: Grant) -> str:
     return tag
 
 
+def _instance_letters(database: Instance, letters: str, *, is_revoke: bool) -> str:
+    """Return the letters to store. Raise 0LP01 for a part of ALL, which a role that all logins share cannot enforce."""
+    named, everything = set(letters), set(ALL[Instance])
+    if is_revoke and "c" in named:
+        return FULL_ACCESS + ("r" if is_managed(database) else "")
+    if named >= everything:
+        return FULL_ACCESS + ("r" if "r" in named else "")
+    if named <= {"r", "c"} and "r" in named:
+        return "r"
+    verb, target = ("REVOKE", "FROM") if is_revoke else ("GRANT", "TO")
+    on = f'ON DATABASE "{database.name}" {target} ...'
+    hint = f"Use {verb} ALL {on} for the right to read, change and drop every table"
+    if is_managed(database):
+        hint += f", or {verb} SELECT {on} for the right to read them"
+    what = f'cannot {verb.lower()} CONNECT, CREATE or TEMPORARY separately on database "{database.name}"'
+    detail = "Its logins share a role on the PostgreSQL server, and have that role's privileges."
+    raise SqlError("0LP01", what, detail=detail, hint=hint + ".")
+
+
 def _check_readers(draft: Draft, database: Grantable, roles: list[int], letters: str) -> None:
-    """Keep a role that is meant to read a managed database from getting CONNECT unnoticed, which lets it write."""
+    """Keep a role that is meant to read a managed database from getting ALL unnoticed, which lets it write."""
     for oid in roles:
         role, own = draft.catalog.find(oid), "".join(each.privileges for each in database.grants if each.role == oid)
         name = role.name if isinstance(role, Role) else "PUBLIC"
-        detail = "CONNECT lets a login read and write a managed database. SELECT alone admits it for reading."
-        if "r" in own and "c" in own:
-            what = f'role "{name}" cannot have both CONNECT and SELECT on database "{database.name}"'
+        detail = "ALL lets a login read and write a managed database. SELECT alone admits it for reading."
+        if "r" in own and FULL_ACCESS in own:
+            what = f'role "{name}" cannot have both ALL and SELECT on database "{database.name}"'
             raise SqlError("0LP01", what, detail=detail, hint="Grant one of them, and revoke the other first.")
-        if "r" in letters and isinstance(role, Role) and may(draft.catalog, role, database, "c"):
+        if "r" in letters and isinstance(role, Role) and may(draft.catalog, role, database, FULL_ACCESS):
             text = f'role "{name}" can still write to database "{database.name}", as a superuser or through a group'
             draft.notice(text, "01000", detail=detail, severity="WARNING")
 

@@ -53,6 +53,9 @@ GONE_S = 10.0
 LEAVING_S, LEAVING_AT_ONCE = 0.001, 20
 """Between the ends of two sessions, but for so many. One takes half of that, and a pool closes hundreds together."""
 
+RIGHTS_CHECK_S = 1.0
+"""The longest time for which a relayed session outlasts its role's right to the database."""
+
 
 class RelayedSession(ABC):
     """A client session that is proxied to an external PostgreSQL server. The caller must always call `close`."""
@@ -71,6 +74,10 @@ class RelayedSession(ABC):
     @abstractmethod
     async def cancel(self) -> None:
         """Forward a cancel request, and wait until that server has acted on it."""
+
+    @abstractmethod
+    def end_if_revoked(self) -> None:
+        """End the session if its role has lost the right to it. That server cannot tell, because roles are ours."""
 
     @abstractmethod
     async def close(self) -> None:
@@ -133,6 +140,7 @@ class PgServer:
         self._reactor: Reactor | None = None
         self._sessions: dict[int, tuple[int, Session]] = {}  # of each session, to cancel what it does
         self._relayed: dict[tuple[int, int], RelayedSession] = {}  # by process id and cancel key
+        self._is_checking_rights = False
         self._entered = self._exempt = 0
         self._left_at = -inf  # the last turn that was given
         self._met: Counter[str] = Counter()
@@ -269,13 +277,15 @@ class PgServer:
             session = await self._make_session(startup.user, startup.database, startup.options)
             protocol.executed = self._statement_counter(startup.user)
             if isinstance(session, RelayedSession):
-                await self._relay(protocol, line, session)
+                await self._relay(protocol, line, session, nursery)
             else:
                 await self._serve_session(protocol, line, session, startup, nursery)
         finally:
             self._entered -= 1
 
-    async def _relay(self, protocol: ServerProtocol, line: SocketTransport, session: RelayedSession) -> None:
+    async def _relay(
+        self, protocol: ServerProtocol, line: SocketTransport, session: RelayedSession, nursery: trio.Nursery
+    ) -> None:
         """Clients see the other server's process id, as `pg_backend_pid` and NOTIFY report it, but our cancel key."""
         key = None
         self._exempt += session.has_own_limit
@@ -283,12 +293,22 @@ class PgServer:
             with line.while_connected():
                 key = await session.connect(), secrets.randbits(32)
             self._relayed[key] = session
+            if not self._is_checking_rights:
+                self._is_checking_rights = True
+                nursery.start_soon(self._check_rights)
             await session.run(protocol, line, replies.backend_key(*key))
         finally:
             self._exempt -= session.has_own_limit
             if key is not None:
                 self._relayed.pop(key, None)
             await session.close()
+
+    async def _check_rights(self) -> None:
+        while self._relayed:
+            for session in tuple(self._relayed.values()):
+                session.end_if_revoked()
+            await trio.sleep(RIGHTS_CHECK_S)
+        self._is_checking_rights = False
 
     async def _serve_session(
         self, protocol: ServerProtocol, line: SocketTransport, session: Session, startup: Startup, nursery: trio.Nursery

@@ -13,9 +13,10 @@ from weakref import WeakValueDictionary
 import trio
 
 from query.access import Access, catch_up
+from query.catalog.catalog import Catalog
 from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import Database, Instance, Role
-from query.catalog.privileges import is_managed, may
+from query.catalog.privileges import FULL_ACCESS, is_managed, may
 from query.errors import SqlError
 from query.execution.concurrency.locks import RowLocks
 from query.execution.connection import Connection
@@ -73,6 +74,7 @@ class Sessions:
         """The open sessions, by the process id that cancel requests use."""
         self.locks.writers = partial(writers, self.known)
         self._relays: Relays | None = None
+        self._catalog_connection: Connection | None = None
 
     async def begin(self, user: str, database: str, options: Mapping[str, str]) -> SqlSession:
         """Open a session for this user and database.
@@ -107,8 +109,13 @@ class Sessions:
         if self._relays is None:
             from query.attached.relays import Relays
 
-            self._relays = Relays(self.access.instance_urls)
+            self._relays = Relays(self.access.instance_urls, self._current_catalog)
         return self._relays
+
+    def _current_catalog(self) -> Catalog:
+        if self._catalog_connection is None:
+            self._catalog_connection = Connection(self.access.connect())
+        return self.catalogs.read(self._catalog_connection.sqlite)
 
     async def _scratch_parents(self, user: str, *, for_superuser: bool) -> list[Instance]:
         """List the managed databases whose scratch databases a user may open."""
@@ -119,7 +126,7 @@ class Sessions:
             return []
         every = map(catalog.database, catalog.databases)
         managed = (each for each in every if isinstance(each, Instance) and is_managed(each))
-        own = [each for each in managed if may(catalog, role, each, "c")]
+        own = [each for each in managed if may(catalog, role, each, FULL_ACCESS)]
         return await self._load_relays().scratch_parents(own) if own else []
 
     async def _admit(self, user: str, database: str) -> tuple[Connection, Database, Role, bool]:
@@ -139,7 +146,7 @@ class Sessions:
             raise SqlError("3D000", f'database "{database}" does not exist')
         is_reader = not may(catalog, role, found, "c")
         if is_reader and not (is_managed(found) and may(catalog, role, found, "r")):
-            detail = "User does not have CONNECT privilege."
+            detail = f"User does not have {'ALL privileges' if isinstance(found, Instance) else 'CONNECT privilege'}."
             raise SqlError("42501", f'permission denied for database "{database}"', detail=detail)
         if not is_managed(found):  # that server has its own limit
             self._check_room(role)

@@ -1,4 +1,4 @@
-"""The system view `db_instances`: the attached external PostgreSQL servers on which the role has CONNECT."""
+"""The system view `db_instances`: the attached external PostgreSQL servers on which the role has ALL."""
 
 from __future__ import annotations
 

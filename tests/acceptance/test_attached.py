@@ -140,7 +140,7 @@ def test_pgbench_runs_through_either_node(mesh: Cluster, engine: Engine) -> None
     assert engine.ask(totals, "shop") == [(200, True)]
 
 
-def test_a_role_needs_its_password_and_the_connect_privilege(mesh: Cluster) -> None:
+def test_a_role_needs_its_password_and_all_privileges(mesh: Cluster) -> None:
     first, second = mesh.nodes
     with connect(first, "freecloud") as own:
         own.execute("CREATE ROLE clerk LOGIN PASSWORD 'word'")
@@ -148,7 +148,9 @@ def test_a_role_needs_its_password_and_the_connect_privilege(mesh: Cluster) -> N
             connect_as(first, "clerk")
         with connect(first, "freecloud", user="clerk") as clerk:
             assert clerk.execute("SELECT * FROM db_instances").fetchall() == []
-        own.execute("GRANT CONNECT ON DATABASE pg TO clerk")
+        with pytest.raises(psycopg.errors.InvalidGrantOperation, match='GRANT ALL ON DATABASE "pg"'):
+            own.execute("GRANT CONNECT ON DATABASE pg TO clerk")
+        own.execute("GRANT ALL ON DATABASE pg TO clerk")
     with pytest.raises(psycopg.OperationalError, match='password authentication failed for user "clerk"'):
         connect_as(second, "clerk", "guess")
     with connect_as(first, "clerk") as clerk:
@@ -159,10 +161,27 @@ def test_a_role_needs_its_password_and_the_connect_privilege(mesh: Cluster) -> N
             connect(first, options=f"-c {name}=postgres")
 
 
+@pytest.mark.parametrize(
+    "taking",
+    ["REVOKE ALL ON DATABASE pg FROM crew", "REVOKE crew FROM hand", "ALTER ROLE hand NOLOGIN", "DROP ROLE hand"],
+)
+def test_a_session_on_any_node_ends_with_its_right(mesh: Cluster, taking: str) -> None:
+    first, second = mesh.nodes
+    with connect(first, "freecloud") as own, connect(second) as other:
+        own.execute("CREATE ROLE crew; CREATE ROLE hand LOGIN PASSWORD 'word'; GRANT crew TO hand")
+        own.execute("GRANT ALL ON DATABASE pg TO crew")
+        with closing(connect_as(second, "hand")) as session:
+            own.execute(taking)
+            with pytest.raises(psycopg.OperationalError, match='access to database "pg" was revoked'):
+                session.execute("SELECT pg_sleep(30)")
+        assert other.execute("SELECT 1").fetchone() == (1,)
+        own.execute("DROP OWNED BY crew; DROP ROLE IF EXISTS hand, crew")
+
+
 def test_a_login_keeps_its_settings_unless_the_engine_refuses_them(mesh: Cluster) -> None:
     first = mesh.nodes[0]
     with connect(first, "freecloud") as own:
-        own.execute("CREATE ROLE viewer LOGIN PASSWORD 'word'; GRANT CONNECT ON DATABASE pg TO viewer")
+        own.execute("CREATE ROLE viewer LOGIN PASSWORD 'word'; GRANT ALL ON DATABASE pg TO viewer")
         own.execute("ALTER ROLE viewer SET default_transaction_read_only = on; ALTER ROLE viewer SET work_mem = '9MB'")
         shown = "SELECT current_setting('transaction_read_only'), current_setting('work_mem')"
         with connect_as(first, "viewer") as viewer:
@@ -189,7 +208,7 @@ def test_attach_warns_that_apps_do_not_get_the_hint_for_a_pooler(mesh: Cluster, 
 def test_relayed_sessions_use_tls_and_count_against_the_roles_limit(mesh: Cluster) -> None:
     second = mesh.nodes[1]
     with connect(second, "freecloud") as own, ExitStack() as held:
-        own.execute("CREATE ROLE busy LOGIN PASSWORD 'word'; GRANT CONNECT ON DATABASE pg TO busy")
+        own.execute("CREATE ROLE busy LOGIN PASSWORD 'word'; GRANT ALL ON DATABASE pg TO busy")
         one, *_ = [held.enter_context(connect_as(second, "busy")) for _ in range(ROLE_CONNECTIONS)]
         assert one.pgconn.ssl_in_use
         assert one.execute("SELECT %s::text", [text := "ab" * 2_000_000]).fetchone() == (text,)
@@ -331,7 +350,7 @@ def test_an_app_that_changes_its_database_is_told_where_its_data_stays(
     first = mesh.nodes[0]
     attach(first, "trial", engine.create("trial"))
     manifest = Path(guestbook_on("trial", tmp_path / "app"))
-    assert first.run("deploy", "--manifest", str(manifest)).status == 0
+    assert first.run("deploy", "--manifest", str(manifest), "--detach-data").status == 0
     manifest.write_text(manifest.read_text().replace("{engine: trial}", "true"))
     moved = first.run("deploy", "--manifest", str(manifest), "--detach-data")
     assert (moved.status, "its data stays in trial" in moved.out + moved.err) == (0, True), moved.err

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.nightly
 engine, mesh, other_mesh = holders.engine, holders.mesh, holders.mesh
 
 SHOP = """
-CREATE ROLE ada LOGIN PASSWORD 'as before'; GRANT CONNECT ON DATABASE shop TO ada;
+CREATE ROLE ada LOGIN PASSWORD 'as before'; GRANT ALL ON DATABASE shop TO ada;
 CREATE TABLE users (id serial PRIMARY KEY, land text NOT NULL, friend int REFERENCES users CHECK (friend > 0))
     WITH (shard_by = directory, shard_key = land, shard_map = '{"de": "eu"}');
 INSERT INTO users (land, friend) SELECT 'de', 3001 - i FROM generate_series(1, 3000) i;

@@ -517,6 +517,7 @@ def test_a_daemon_starts_on_it_and_has_everything(
         git_homes.check_git(node, with_key=level < homes.KEYLESS_LEVEL)
     if has_postgres(fixture):
         assert managed_databases(node.client) == {postgres_homes.APP: postgres_homes.APP}
+        postgres_homes.check_full_access(node)
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

@@ -32,7 +32,7 @@ def use_postgres(node, folder):
         session.execute("CREATE TABLE places AS SELECT '[1,2]'::vector AS place")
         session.execute(f"ALTER DATABASE {APP} SET timezone = 'Asia/Tokyo'")
     run(node, "db", "query", f"CREATE ROLE {READER} LOGIN PASSWORD '{READER_PASSWORD}'")
-    run(node, "db", "query", f"GRANT CONNECT ON DATABASE {APP} TO {READER}")
+    run(node, "db", "query", f"GRANT ALL ON DATABASE {APP} TO {READER}")
     run(node, "apps", "stop", APP)
     run(node, "db", "postgres", "set", *(f"{name}={value}" for name, value in SETTINGS.items()))
 
@@ -51,12 +51,20 @@ def check_records(node):
     assert any(f'"app": "{APP}", "extensions": ["vector"]' in each["fields"] for each in records)
 
 
+def check_full_access(node):
+    """Check that the login has all privileges, also if an earlier release granted it CONNECT."""
+    acl = run(node, "db", "query", "--csv", f"SELECT datacl FROM pg_database WHERE datname = '{APP}'")  # noqa: S608
+    assert f"{READER}=CTc/" in acl
+
+
 def check_data(node):
-    """Check a restored archive, as the app and as a role that was granted CONNECT."""
+    """Check a restored archive, as the app and as a role with full access, which was CONNECT up to 0.3.0."""
+    check_full_access(node)
     run(node, "apps", "start", APP)
     url = run(node, "apps", "exec", APP, "-n", "--", "printenv", "DATABASE_URL").strip()
     for login in ({}, {"user": READER, "password": READER_PASSWORD}):
         with psycopg.connect(url, **login) as session:
+            assert session.execute("SELECT current_user").fetchone() == (f"app_{APP.replace('-', '_')}",)
             assert session.execute("SELECT place::text FROM places").fetchall() == [("[1,2]",)]
             for name, value in (SETTINGS | {"timezone": "Asia/Tokyo"}).items():
                 assert session.execute("SELECT current_setting(%s)", [name]).fetchone() == (value,)

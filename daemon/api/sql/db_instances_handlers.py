@@ -10,6 +10,7 @@ from daemon.api.sql.db_instances import ALLOW, ATTACH
 from daemon.documents.db_instances import DbInstances, DirectAccess, InstanceAttached, InstanceDetached
 from daemon.sql.attaching import attach, describe, detach, set_direct
 from daemon.sql.direct_access import check_allowable
+from daemon.sql.instance_check import with_verification
 from mesh.errors import UsageError
 from query.attached.address import parse_url
 from query.attached.instances import MANAGED
@@ -25,7 +26,7 @@ async def attach_instance(call: Call) -> InstanceAttached:
     size = wanted.get("size_bytes")
     if (wanted["role"], size is None) not in (("database", True), ("holder", False)):
         raise UsageError("role must be `database` without size_bytes, or `holder` with size_bytes")
-    address = parse_url(wanted["url"], wanted.get("ca") or "")
+    address = await with_verification(parse_url(wanted["url"], wanted.get("ca") or ""))
     services, name, allows = call.services, wanted["name"], wanted.get("allow_direct")
     if allows:
         check_allowable("this server", wanted["role"])

@@ -4,7 +4,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from daemon.backup.archiving.databases_session import OWNER
@@ -49,6 +50,16 @@ WHERE d.refobjsubid > 0 AND d.deptype IN ('a', 'i') AND d.classid = 'pg_catalog.
 
 OPEN_TO_ALL = ("DATABASE", "FUNCTION", "TYPE")
 """PUBLIC has privileges on a new object of these kinds."""
+
+
+def as_full_access(statements: Iterable[str]) -> Iterator[str]:
+    """Rewrite the saved grants on a managed or attached database, which takes ALL only as a whole.
+
+    An archive has one statement for each privilege. In one of 0.3.0 or earlier, CONNECT alone stands for ALL.
+    """
+    for text in statements:
+        if not text.startswith(("GRANT CREATE ON ", "GRANT TEMPORARY ON ")):
+            yield re.sub(r"^GRANT CONNECT ON ", "GRANT ALL ON ", text)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable, Mapping
 
 from daemon.backup.archiving.archive import Entry
-from daemon.backup.archiving.databases_grants import FUNCTION_NAME
+from daemon.backup.archiving.databases_grants import FUNCTION_NAME, as_full_access
 from daemon.backup.archiving.databases_roles import Role, search_path
 from daemon.backup.archiving.databases_session import OWNER, Session, explained, sqlstate
 from daemon.backup.archiving.sections import Context, unknown_entry
@@ -48,12 +48,13 @@ class DatabaseLoad:
         self._name, self._roles, self._context = name, roles, context
         self._session: Session | None = None
         self._confined: list[str] | None = None
-        self._has_definitions = False
+        self._has_definitions = self._is_attached = False
         self._rows = 0
 
     def begin(self, *, is_attached: bool, is_repeated: bool) -> None:
         """Create the database, or empty it if an earlier attempt may have written to it."""
         self._context.progress(f"database {self._name}")
+        self._is_attached = is_attached
         with explained(f"cannot restore the database {self._name}"):
             self._session = Session(self._context.home)
             exists = bool(list(self._session.rows(EXISTS.format(literal(self._name)))))
@@ -82,6 +83,11 @@ class DatabaseLoad:
                 self._confined = [str(name) for (name,) in session.rows(INVOKERS)]
                 _run_all(session, (f"ALTER FUNCTION {name} SECURITY DEFINER" for name in self._confined))
             match entry.kind:
+                case "statements" if self._is_attached:
+                    _run_all(session, as_full_access(map(json.loads, entry.body)))
+                case "grant" if self._is_attached:
+                    for text in as_full_access([header["sql"]]):
+                        self._grant(session, header["grantor"], text)
                 case "statements" if not self._has_definitions:
                     self._has_definitions = True
                     _run_all(session, in_dependency_order(map(json.loads, entry.body)))

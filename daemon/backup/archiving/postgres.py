@@ -8,7 +8,7 @@ Its entries, in order:
                         one without it is an attempt that broke off, and another follows
     postgres_loaded     ends the database, with the same header as its beginning
 
-The grants of CONNECT and SELECT are in the `databases` section, which follows. A backup fails if it cannot dump a
+The grants of ALL and SELECT are in the `databases` section, which follows. A backup fails if it cannot dump a
 database.
 """
 

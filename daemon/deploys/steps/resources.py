@@ -16,7 +16,7 @@ from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
 from scheduler.builds.lock_source import REFRESHED
-from scheduler.manifest.manifest import Manifest, Packages
+from scheduler.manifest.manifest import ENGINE, Manifest, Packages
 from scheduler.shared_databases import engine_warnings
 
 WIDEST_PLATFORM = "linux-64"
@@ -65,8 +65,8 @@ async def revoke_unused_databases(services: AppComponents, app: str) -> None:
 
 
 async def reopen_database(services: AppComponents, manifest: Manifest, *, deadline: float) -> None:
-    """Before a rollback to this manifest, give its app back its access to the managed database that is its engine."""
-    if manifest.engine in services.ledger.state.postgres.databases:
+    """Before a rollback to this manifest, give its app back its access to the database that is its engine."""
+    if manifest.engine and ENGINE + manifest.engine in services.ledger.state.secrets:
         await services.app_databases.open_engine(manifest.name, manifest.engine, services.instances, deadline=deadline)
 
 

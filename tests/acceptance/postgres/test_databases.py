@@ -323,7 +323,7 @@ def test_every_listed_extension_can_be_created_without_running_code_of_the_role(
 def login_to(node, role):
     """Admit a new login to the database `first`, and return its URL."""
     with connect(node, "freecloud") as owner:
-        owner.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'word'; GRANT CONNECT ON DATABASE first TO {role}")
+        owner.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'word'; GRANT ALL ON DATABASE first TO {role}")
     return make_conninfo(run(node, "db", "url", "--tcp").split()[0], user=role, password="word", dbname="first")
 
 

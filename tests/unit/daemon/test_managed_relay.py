@@ -5,6 +5,7 @@ import socket
 from array import array
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -15,6 +16,7 @@ from query.attached.instances import MANAGED, Instance
 from query.attached.relays import Relays
 from query.attached.urls import InstanceUrls
 from query.backend import TransactionStatus
+from query.catalog.definitions import Role
 from query.limits import Limit
 from query.pgwire import replies, requests
 from query.pgwire.limits import DEFAULT_LIMITS
@@ -26,7 +28,7 @@ from tests.unit.query.test_commit_watch import warning
 READY = replies.READY[TransactionStatus.IDLE]
 ANSWER = message(b"C", b"COMMIT\0") + READY
 REQUEST = requests.query("COMMIT")
-ROLE = 1
+ROLE = 10
 
 
 def instance(name):
@@ -51,6 +53,10 @@ async def is_silent(stream):
     return True
 
 
+CATALOG = SimpleNamespace(find=lambda oid: Role(ROLE, "app", "ls") if oid == ROLE else instance("shop"))
+"""The role may use every database."""
+
+
 class Node:
     """A real SQL server with relays. The test plays PostgreSQL on the sockets that `backends` yields."""
 
@@ -60,7 +66,7 @@ class Node:
         self.urls.postgres_socket = str(folder / "daemon")
         for name in ("shop", "blog"):
             self.urls.put(instance(name).secret, f"postgresql://app:word@postgres.invalid/{name}")
-        self.relays = Relays(self.urls)
+        self.relays = Relays(self.urls, lambda: CATALOG)
         self.executed = memoryview(array("Q", [0]))
         self.server = PgServer(self._begin, Accounts(), limits, server_salt=b"s", statement_counter=self._counter)
         self.log = memory_file("log")

@@ -27,6 +27,7 @@ VALID = [
         f"{URL}?sslmode=verify-full&options=--cluster%3Dbig-1",
         {"sslmode": "verify-full", "options": "--cluster=big-1"},
     ),
+    (f"{URL}?sslmode=no-verify", {"sslmode": "require"}),
     (f"{URL}?sslrootcert=system", {"sslmode": "verify-full"}),
     (f"{URL}?ssl=true&connect_timeout=0", {"sslmode": "require", "connect_s": 60}),
     ("postgresql://me.ref:s3cret@db.example.com:6543/shop", {"user": "me.ref", "port": 6543}),

@@ -10,7 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+import trio
 
+from daemon.sql import instance_check
+from mesh.errors import UnavailableError
 from query.attached.address import parse_url
 from query.attached.client import InstanceClient
 from query.errors import SqlError
@@ -33,6 +36,44 @@ def test_each_login_method_works(engine: Engine, user: str, sslmode: str, is_enc
     with closing(InstanceClient(parse_url(engine.url(query=f"sslmode={sslmode}", user=user)))) as client:
         found = client.query("SELECT user, ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
     assert found.rows == [(user, is_encrypted)]
+
+
+def resolving_to(monkeypatch: pytest.MonkeyPatch, *hosts: str) -> None:
+    """Let `db attach` believe that a server has these addresses. Its connections still go to loopback."""
+
+    async def resolve(host: str) -> set[str]:
+        return set(hosts)
+
+    monkeypatch.setattr(instance_check, "resolve", resolve)
+
+
+@pytest.mark.parametrize("query", ["", "ssl=true", "sslmode=allow", "sslmode=prefer", "sslmode=require"])
+@pytest.mark.parametrize(
+    ("hosts", "is_verified"),
+    [(["8.8.8.8"], True), (["10.0.0.1", "2600::1"], True), ([], True), (["::1", "192.168.1.2", "100.64.0.1"], False)],
+)
+async def test_a_server_is_verified_unless_all_its_addresses_are_private(
+    monkeypatch: pytest.MonkeyPatch, query: str, hosts: list[str], is_verified: bool
+) -> None:
+    resolving_to(monkeypatch, *hosts)
+    address = await instance_check.with_verification(parse_url(f"postgres://ada@db.invalid/shop?{query}"))
+    assert (parse_url(address.url()).sslmode == "verify-full") == is_verified
+
+
+@pytest.mark.integration
+def test_a_public_server_needs_a_known_ca_or_an_explicit_choice(
+    engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def attach(query: str, roots: str = "") -> instance_check.Checked:
+        address = trio.run(instance_check.with_verification, parse_url(engine.url(query=query), roots))
+        return instance_check.check_login("shop", address, is_holder=False, has_other_nodes=False)
+
+    resolving_to(monkeypatch, "8.8.8.8")
+    with pytest.raises(UnavailableError, match="certificate was rejected") as refusal:
+        attach("sslmode=require")
+    assert "sslrootcert=FILE" in refusal.value.hint and "sslmode=no-verify" in refusal.value.hint
+    for chosen in (attach("", engine.root.read_text()), attach("sslmode=no-verify"), attach("sslmode=disable")):
+        assert chosen.version.startswith("PostgreSQL")
 
 
 @pytest.mark.nightly

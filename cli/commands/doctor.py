@@ -64,7 +64,7 @@ KEEP_STATE = "but delete nothing inside the state directory"
 
 LACKS = {
     "bubblewrap": "",
-    "uid": "each app runs as its own user, but can see all processes and world-readable files",
+    "uid": "each app runs as its own user, but can see all processes",
     "landlock": "apps run as your user; they cannot read your files, but can see your processes",
     "none": "this node runs no apps unless it was started with --unsandboxed",
 }
@@ -306,6 +306,8 @@ def _sandbox(node: ThisNode) -> Iterator[Finding]:
             yield _finding(
                 True, f"note: apps have {problem['reason']}" + (f"; {problem['cure']}" if problem["cure"] else "")
             )
+        elif problem["part"] == "files":
+            yield _finding(True, f"note: {problem['reason']}; {problem['cure']}")
         elif problem["part"] == "services":
             yield _finding(True, f"note: this node runs no apps with `uses`: {problem['reason']}; {problem['cure']}")
         elif level == "none":

@@ -10,8 +10,7 @@ from mesh.loop.sleep import sleep_on_grid
 from scheduler.agent.context import ReplicaContext
 from scheduler.runtimes.etc_files import resolver_identity
 from scheduler.runtimes.messages import ReplicaPlan
-from scheduler.runtimes.runtime import RENEW_EVERY_S
-from scheduler.runtimes.sandbox import SandboxLevel
+from scheduler.runtimes.runtime import RENEW_EVERY_S, RunFacts
 
 
 async def wait_for_folders(plan: ReplicaPlan, around: ReplicaContext, report: Callable[[str], None]) -> None:
@@ -22,14 +21,24 @@ async def wait_for_folders(plan: ReplicaPlan, around: ReplicaContext, report: Ca
         await access.wait_for_folders(around.folders.apps.parent, plan.folders, report)
 
 
-def watches(plan: ReplicaPlan, around: ReplicaContext, run_folder: Path) -> Iterator[Callable[[], Awaitable[str]]]:
+def watches(
+    plan: ReplicaPlan, around: ReplicaContext, run_folder: Path, facts: RunFacts
+) -> Iterator[Callable[[], Awaitable[str]]]:
     """Yield functions that return, with the reason, when a run must be restarted."""
-    if around.sandbox.rung is SandboxLevel.LANDLOCK and plan.container is None:
-        yield _replaced_resolver
+    sandbox = around.sandbox
+    if plan.container is None and sandbox.hides_files:
+        if not facts.hides_files:
+            yield _weaker_sandbox
+        if not sandbox.has_own_hosts:
+            yield _replaced_resolver
     if plan.folders:
         from scheduler.shares import access
 
         yield partial(access.wait_for_change, around.folders.apps.parent, plan.folders, run_folder)
+
+
+async def _weaker_sandbox() -> str:
+    return "an earlier daemon started it in a sandbox that does not hide the machine's files"
 
 
 async def _replaced_resolver() -> str:

@@ -548,7 +548,7 @@ class Replica:
                 await self._note(wrong)
                 nursery.cancel_scope.cancel()
 
-            for change in host_changes.watches(self.plan, self._around, self._folder.run):
+            for change in host_changes.watches(self.plan, self._around, self._folder.run, run.facts):
                 nursery.start_soon(end_after, change)
             nursery.start_soon(end_after, run.wait_exit)
             nursery.start_soon(end_after, monitor.check_health)

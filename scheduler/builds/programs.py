@@ -64,14 +64,9 @@ def user_home() -> Path:
 def has_system_program(name: str, rung: SandboxLevel) -> bool:
     """Check that a program is on the sandbox's default PATH, and is no link to a place that apps cannot see."""
     for folder in SYSTEM_PATH:
-        if os.access(f"{folder}/{name}", os.X_OK):
-            real = Path(folder, name).resolve()
-            if (
-                rung is SandboxLevel.NONE
-                or is_system_path(real)
-                or (rung is SandboxLevel.UID and _others_can_reach(real))
-            ):
-                return True
+        path = Path(folder, name)
+        if os.access(path, os.X_OK) and (rung is SandboxLevel.NONE or is_system_path(path.resolve())):
+            return True
     return False
 
 

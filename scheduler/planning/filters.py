@@ -145,7 +145,9 @@ def heard(room: NodeAllocation, wish: PlacementRequest) -> str | None:
 def takes_apps(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if room.record.takes_apps:
         return None
-    return "does not run apps" if room.member.trusted else "has no sandbox and was not started with --unsandboxed"
+    if room.member.trusted:
+        return "does not run apps, because it has no sandbox (`freecloud doctor` there gives the cause and the fix)"
+    return "has no sandbox and was not started with --unsandboxed"
 
 
 def untrusted_limits(room: NodeAllocation, wish: PlacementRequest) -> str | None:

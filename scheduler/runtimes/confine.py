@@ -8,10 +8,9 @@ environment). It imports nothing from the project, because only this file is mou
                   the parent exits immediately
     death_signal  exit when the supervising shim dies; set after the change of user, which would clear it
     cgroups       control groups to enter
-    mounts        {"tmpfs": {path: options}, "read": [paths], "write": [paths], "files": {path: source}}: new mount and
-                  IPC namespaces with these empty directories, these paths restored in them, and these files replaced;
-                  with "own": [paths], a new root directory that has these empty directories besides the machine's,
-                  and then "binds": [[source, path, is writable]]
+    mounts        {"links": {path: target}, "tmpfs": {path: options}, "shown": [[source, path, is writable]]}: new mount
+                  and IPC namespaces, and a root directory that has only these, /proc, /sys and /dev; then "own":
+                  [paths] for empty directories, and "binds", like "shown" but at paths that exist and have no links
     sticky        directories to make writable by every user, like /tmp
     cwd, umask    the working directory and the file creation mask
     rlimits       {"nproc": 512, "nofile": 1024, …}
@@ -19,7 +18,7 @@ environment). It imports nothing from the project, because only this file is mou
     uid, gid      the user and group to switch to, without supplementary groups
     drop_capabilities   drop all capabilities, including those that root would regain on exec
     reads_own_files     then regain the right to read the user's own files whatever their mode, if the kernel allows it
-    landlock      {"read": [paths], "write": [paths]}: deny all other paths, and signals to outside processes
+    landlock      {"read": [paths], "write": [paths]}: deny all other paths
     scoped        use Landlock scoping to deny abstract unix sockets and signals outside the sandbox
     seccomp       "base", or "no-unix" to deny unix sockets too, if the path of the daemon's socket is reachable
     no_sysv_shm   deny System V shared memory, if the app shares its user and IPC namespace with others
@@ -45,7 +44,7 @@ import os
 import resource
 import struct
 import sys
-from typing import Any
+from typing import Any, NoReturn
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER, PR_SET_NO_NEW_PRIVS = 1, 36, 38
 PR_SET_DUMPABLE, PR_CAPBSET_DROP, PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE = 4, 24, 47, 2
@@ -64,6 +63,9 @@ LANDLOCK_BIND_TCP, LANDLOCK_RULE_PORT = 1, 2
 LANDLOCK_ABI_MIN = 6
 """Without the scope for signals an app could end the daemon, whose user it shares on that rung."""
 
+LANDLOCK_FILES_ABI_MIN = 2
+"""Enough to hide files from an app with its own user (Linux 5.19). ABI 1 forbids every rename between directories."""
+
 RLIMITS = {
     "nproc": resource.RLIMIT_NPROC,
     "nofile": resource.RLIMIT_NOFILE,
@@ -78,7 +80,7 @@ AF_UNIX, AF_INET, AF_INET6, AF_NETLINK = 1, 2, 10, 16
 TIOCSTI, TIOCLINUX = 0x5412, 0x541C
 CLONE_NEWNS, CLONE_NEWIPC, CLONE_NEWUSER = 0x20000, 0x8000000, 0x10000000
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
-MS_REMOUNT, MS_BIND, MS_MOVE, MS_REC, MS_UNBINDABLE, MS_SLAVE = 0x20, 0x1000, 0x2000, 0x4000, 0x20000, 0x80000
+MS_REMOUNT, MS_BIND, MS_MOVE, MS_REC, MS_SLAVE = 0x20, 0x1000, 0x2000, 0x4000, 0x80000
 NEW_ROOT = "/dev/shm"  # noqa: S108 - only a place to assemble it, in the new mount namespace
 MSG_FASTOPEN = 0x20000000
 FLAGS_AT = {"sendto": 3, "sendmsg": 2, "sendmmsg": 3}
@@ -133,6 +135,8 @@ def main() -> None:
     enter_cgroups(options.get("cgroups", []))
     environment = read_environment(options["env_fd"]) if "env_fd" in options else dict(os.environ)
     environment = {**options.get("env_defaults", {}), **environment}
+    if "attached" in options:  # it imports modules, which the mounts may hide
+        attach(terminal=options["attached"] == "terminal")
     if "mounts" in options:
         mount_privately(options["mounts"])
     for folder in options.get("sticky", []):
@@ -142,8 +146,6 @@ def main() -> None:
         write_file("/proc/self/oom_score_adj", str(options["oom_score"]))
     if "umask" in options:
         os.umask(options["umask"])
-    if "attached" in options:
-        attach(terminal=options["attached"] == "terminal")
     if "uid" in options:
         become(options["uid"], options["gid"])
     if "cwd" in options:
@@ -232,27 +234,36 @@ def mount_privately(mounts: dict[str, Any]) -> None:
     if uid:
         map_own_ids(uid, gid)
     mount("none", "/", MS_REC | MS_SLAVE)
-    for path, source in mounts["files"].items():
-        if os.access(path, os.F_OK):
-            bind(source, path, writable=False)
-    paths = sorted({*mounts["read"], *mounts["write"]})
-    kept = [(path, os.path.realpath(path), os.open(path, os.O_PATH)) for path in paths]
+    system = open_sources([(path, path, True) for path in ("/sys", "/dev") if os.access(path, os.F_OK)])
+    shown = open_sources([each for each in mounts["shown"] if os.access(each[0], os.F_OK)])
+    binds = open_sources(mounts.get("binds", []))
     umask = os.umask(0o022)
+    enter_empty_root()
+    for fd, path, writable in system:
+        show(fd, path, writable=writable)
     for path, settings in mounts["tmpfs"].items():
+        os.makedirs(path, exist_ok=True)  # noqa: PTH103 - as small as can be
         mount("tmpfs", path, MS_NOSUID | MS_NODEV, settings)
-    for path, real, fd in kept:
-        source = f"/proc/self/fd/{fd}"
-        for target in dict.fromkeys((real, path)):  # a link on the way may or may not be covered
-            if not os.access(target, os.F_OK):
-                os.makedirs(os.path.dirname(target), exist_ok=True)  # noqa: PTH103, PTH120 - as small as can be
-                (os.mkdir if os.path.isdir(source) else os.mknod)(target)  # noqa: PTH112
-            bind(source, target, writable=path in mounts["write"])
+    for path, target in mounts["links"].items():
+        os.makedirs(os.path.dirname(path), exist_ok=True)  # noqa: PTH103, PTH120 - as small as can be
+        os.symlink(target, path)  # noqa: PTH211 - as small as can be
+    for fd, path, writable in shown:
+        show(fd, path, writable=writable)
+    for path in mounts.get("own", ()):
+        os.makedirs(path)  # noqa: PTH103 - as small as can be
+    for fd, path, writable in binds:
+        bind_without_links(f"/proc/self/fd/{fd}", path, writable=writable)
         os.close(fd)
-    if mounts.get("own"):
-        replace_root(mounts["own"])
-    for source, path, writable in mounts.get("binds", ()):
-        bind_without_links(source, path, writable=writable)
+    make_read_only("/")
     os.umask(umask)
+
+
+def open_sources(mounts: list[tuple[str, str, bool]]) -> list[tuple[int, str, bool]]:
+    """Replace each source by a descriptor, which stays usable in the new root."""
+    try:
+        return [(os.open(source, os.O_PATH), path, writable) for source, path, writable in mounts]
+    except OSError as error:
+        fail(f"cannot mount {error.filename}: {error.strerror}")
 
 
 def map_own_ids(uid: int, gid: int) -> None:
@@ -261,25 +272,26 @@ def map_own_ids(uid: int, gid: int) -> None:
     write_file("/proc/self/gid_map", f"{gid} {gid} 1")
 
 
-def replace_root(own: list[str]) -> None:
-    """Enter a root directory with the machine's entries and these further directories, which hide their namesakes."""
-    hidden = {path.split("/")[1] for path in own}
-    entries = [entry for entry in os.scandir("/") if entry.name not in hidden]
+def enter_empty_root() -> None:
+    """Cover the machine's root directory with one that has only /proc."""
     mount("tmpfs", NEW_ROOT, MS_NOSUID | MS_NODEV, "mode=0755,size=1m")
-    mount("none", NEW_ROOT, MS_UNBINDABLE)  # so that the copy of /dev leaves it out
-    for entry in entries:
-        target = NEW_ROOT + entry.path
-        if entry.is_symlink():
-            os.symlink(os.readlink(entry.path), target)  # noqa: PTH115, PTH211 - as small as can be
-        elif os.access(entry.path, os.F_OK):  # another user's FUSE mount, for one, is closed to the app anyway
-            (os.mkdir if entry.is_dir() else os.mknod)(target)
-            mount(entry.path, target, MS_BIND | MS_REC)
-    for path in own:
-        os.makedirs(NEW_ROOT + path)  # noqa: PTH103 - as small as can be
-    mount("none", NEW_ROOT, MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID | MS_NODEV)
     os.chdir(NEW_ROOT)
+    os.mkdir("proc")  # noqa: PTH102 - as small as can be
+    mount("/proc", "proc", MS_BIND | MS_REC)
     mount(".", "/", MS_MOVE)
     check(_libc.chroot(b"."), "cannot change the root directory")
+
+
+def show(fd: int, path: str, *, writable: bool) -> None:
+    """Mount an open file or directory at a path, which is created if it is missing, and close it."""
+    source = f"/proc/self/fd/{fd}"
+    if not os.access(path, os.F_OK):
+        os.makedirs(os.path.dirname(path), exist_ok=True)  # noqa: PTH103, PTH120 - as small as can be
+        (os.mkdir if os.path.isdir(source) else os.mknod)(path)  # noqa: PTH112
+    mount(source, path, MS_BIND | MS_REC)
+    os.close(fd)
+    if not writable:
+        make_read_only(path)
 
 
 def bind_without_links(source: str, path: str, *, writable: bool) -> None:
@@ -293,12 +305,6 @@ def bind_without_links(source: str, path: str, *, writable: bool) -> None:
         fail(f"cannot mount {path}: the path leads through a symbolic link")
     mount(source, opened, MS_BIND | MS_REC)
     os.close(fd)
-    if not writable:
-        make_read_only(path)
-
-
-def bind(source: str, path: str, *, writable: bool) -> None:
-    mount(source, path, MS_BIND | MS_REC)
     if not writable:
         make_read_only(path)
 
@@ -394,12 +400,12 @@ def read_environment(fd: int) -> dict[str, str]:
 
 
 def restrict_files(readable: list[str], writable: list[str]) -> None:
-    """Landlock: these paths and what is below them, and nothing else."""
+    """Allow only these paths and what is below them, and from ABI 6 on no signals to outside processes."""
     abi = landlock_abi()
-    if abi < LANDLOCK_ABI_MIN:
-        fail(f"the kernel has Landlock ABI {abi}, but {LANDLOCK_ABI_MIN} or later is required")
+    if abi < LANDLOCK_FILES_ABI_MIN:
+        fail(f"the kernel has Landlock ABI {abi}, but {LANDLOCK_FILES_ABI_MIN} or later is required")
     everything = (1 << LANDLOCK_FS_BITS.get(abi, 16)) - 1
-    attributes = struct.pack("QQQ", everything, 0, LANDLOCK_SCOPES)
+    attributes = struct.pack("QQQ", everything, 0, LANDLOCK_SCOPES if abi >= LANDLOCK_ABI_MIN else 0)
     ruleset = check(
         _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock ruleset"
     )
@@ -564,7 +570,7 @@ def check(result: int, what: str) -> int:
     return result
 
 
-def fail(why: str) -> None:
+def fail(why: str) -> NoReturn:
     """Say why on the app's stderr and end as a shell does when a command cannot be run."""
     os.write(2, f"freecloud: {why}\n".encode(errors="replace"))
     os._exit(126)

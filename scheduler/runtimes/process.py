@@ -138,9 +138,7 @@ class ProcessRuntime:
         return None
 
     async def abandon(self, run_folder: Path) -> None:
-        facts = await trio.to_thread.run_sync(read_record, run_folder)
-        if facts is not None:
-            await sweep(run_folder, facts.run_id)
+        await abandon(run_folder)
 
     def _prepare(self, launch: Launch) -> dict[str, Any]:
         """Ready the run's folder and its log's, and what the shim has to be told.
@@ -183,6 +181,7 @@ class ProcessRuntime:
             "shortage_message": SHORTAGE_MESSAGE,
             "memory_reserved_bytes": None if launch.is_essential else launch.memory_reserved_bytes,
             "is_unlimited": not memory_bytes,
+            "hides_files": self._sandbox.hides_files or launch.container is not None,
             "sockets": self._sandbox.sockets(launch),
             "log": str(launch.log),
             "log_file_bytes_max": launch.limits.log_file_bytes,
@@ -292,6 +291,13 @@ class ProcessRun:
         return await sweep(self._folder, self._facts.run_id)
 
 
+async def abandon(folder: Path) -> None:
+    """Make sure that nothing is alive of the last run in this folder."""
+    facts = await trio.to_thread.run_sync(read_record, folder)
+    if facts is not None:
+        await sweep(folder, facts.run_id)
+
+
 async def sweep(folder: Path, run_id: str) -> RunExit:
     """Make sure that nothing of this run is alive, and say how it ended.
 
@@ -360,6 +366,7 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             memory_reserved_bytes=None if (reserved := answer.get("memory_reserved_bytes")) is None else int(reserved),
             is_unlimited=bool(answer.get("is_unlimited")),
             own_ports=tuple((int(own), int(port)) for own, port in answer.get("own_ports", ())),
+            hides_files=_hides_files(answer),
             grace_s=float(answer.get("grace_s", STOP_GRACE_S)),
             exit=None
             if ended is None
@@ -369,6 +376,11 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
         )
     except (KeyError, TypeError, ValueError) as error:
         raise ProtocolError("invalid response from the replica's supervisor process", why=repr(error)) from error
+
+
+def _hides_files(answer: dict[str, Any]) -> bool:
+    """Read that from a status. Older shims omit it, and showed the files only under root without bubblewrap."""
+    return bool(answer.get("hides_files", os.getuid() != 0 or answer["group"] != answer["pid"]))
 
 
 async def _ask(folder: Path, run_id: str, request: dict[str, Any]) -> dict[str, Any]:

@@ -6,13 +6,14 @@ import sys
 from pathlib import Path
 
 from mesh.errors import RefusedError
+from scheduler.runtimes.process import abandon, sweep
 from scheduler.runtimes.runtime import Launch, Run
 from scheduler.runtimes.sandbox import Sandbox, sandbox_without_rung
 from scheduler.runtimes.sandbox_probe import interpreters
 
 
 class RefusingRuntime:
-    """The app runtime of a node without a working sandbox: it refuses to start apps, and finds none running."""
+    """The app runtime of a node without a working sandbox: it refuses to start apps, and ends those it finds."""
 
     async def start(self, launch: Launch, *, deadline: float) -> Run:
         raise RefusedError(
@@ -23,10 +24,11 @@ class RefusingRuntime:
         )
 
     async def adopt(self, run_folder: Path, run_id: str, *, entitled: float, deadline: float) -> Run | None:
+        await sweep(run_folder, run_id)
         return None
 
     async def abandon(self, run_folder: Path) -> None:
-        return None
+        await abandon(run_folder)
 
 
 def no_rung(seed: str) -> Sandbox:

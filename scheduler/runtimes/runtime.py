@@ -197,6 +197,7 @@ class RunFacts:
     memory_reserved_bytes: int | None = None  # from its launch; None if it must not be stopped to free memory
     is_unlimited: bool = False  # it has no memory limit of its own
     own_ports: tuple[tuple[int, int], ...] = ()  # the fixed ports that it has bound, each with its loopback port
+    hides_files: bool = True  # its sandbox hides the machine's world-readable files
 
 
 class Run(Protocol):

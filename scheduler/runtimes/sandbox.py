@@ -5,8 +5,9 @@
     landlock     the daemon's uid, with only listed paths, no signals to outside processes and no unix sockets
     none         no isolation; only if the node was started with --unsandboxed
 
-Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app its own /dev/shm, passwd,
-group and hosts, and its folder at a fixed path, as bubblewrap does.
+Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app the view that bubblewrap
+does: the system's programs, its own /tmp, /dev/shm, passwd, group and hosts, and its folder at a fixed path. Without
+one, the uid level hides the machine's files with Landlock. Without either, it needs the owner's consent.
 
 This module only turns a `Launch` into a command line. `bwrap` and `confine.py` apply the restrictions after the shim
 has spawned them. `sandbox_probe.py` tests each level before it is used.
@@ -90,6 +91,8 @@ class Sandbox:
         supervised: Whether the shim also performs the app's `connect` calls, because it cannot filter TCP sockets.
         own_network: Whether bubblewrap creates an empty network namespace, which also blocks abstract unix sockets.
         own_mounts: Whether the uid or landlock level can create a mount namespace.
+        landlocks_files: Whether the uid level hides the machine's files with Landlock, for lack of that namespace.
+        shares_tmp: Whether apps may then use the machine's /tmp, because that has no files of the owner's.
         users: Assigns the apps' uids where the derived ones are not mapped.
         shared_user: Whether apps under bubblewrap keep the uid of a root daemon, because no other uid is available.
         copies_sockets: Whether the shim may copy an app's descriptors (pidfd_getfd).
@@ -107,6 +110,8 @@ class Sandbox:
     own_network: bool = False
     supervised: bool = False
     own_mounts: bool = False
+    landlocks_files: bool = False
+    shares_tmp: bool = False
     users: UserTable | None = None
     shared_user: bool = False
     copies_sockets: bool = False
@@ -123,6 +128,11 @@ class Sandbox:
     def has_own_hosts(self) -> bool:
         """Whether each app gets an /etc/hosts of its own."""
         return self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts
+
+    @property
+    def hides_files(self) -> bool:
+        """Whether apps cannot read the machine's files, even those that every user may read."""
+        return self.has_own_hosts or self.landlocks_files or self.rung is SandboxLevel.LANDLOCK
 
     @property
     def fixed_paths(self) -> FixedPaths | None:
@@ -265,19 +275,14 @@ class Sandbox:
                     *launch.command,
                 ]
             case SandboxLevel.LANDLOCK:
-                # The host's /dev/shm stays closed: it holds the memory and secrets of other apps with the same uid.
-                private = [TMP, SHM] if self.own_mounts else []
-                inner["landlock"] = {
-                    "read": [*LANDLOCK_READABLE, *etc_files.shared_paths(), *self._readable(launch)],
-                    "write": [*LANDLOCK_WRITABLE, *private, *_writable(launch)],
-                }
                 inner |= {"seccomp": "no-unix", "no_sysv_shm": not (self.own_mounts or launch.needs_sysv_shm)}
-                inner["env_defaults"] = LANDLOCK_ENVIRONMENT
             case SandboxLevel.UID:
                 inner["scoped"] = self.scoped
                 inner["seccomp"] = "base" if closed else "no-unix"
             case SandboxLevel.NONE:
                 del inner["seccomp"], inner["drop_capabilities"]
+        if self.rung is SandboxLevel.LANDLOCK or self.landlocks_files:
+            inner |= {"landlock": self._landlock_rules(launch), "env_defaults": LANDLOCK_ENVIRONMENT}
         if self.own_mounts:
             inner["mounts"] = self._mounts(launch)
         inner |= {"death_signal": 9, "cgroups": groups, **expendable}
@@ -316,33 +321,32 @@ class Sandbox:
         secrets = [launch.secrets_folder] if launch.secrets_folder is not None else []
         return [str(path) for path in (self.interpreter.prefix, *launch.readable, *secrets)]
 
-    def _own_etc_files(self, launch: Launch) -> dict[str, str]:
+    def _landlock_rules(self, launch: Launch) -> dict[str, list[str]]:
+        """Return the `landlock` option of `confine.py`."""
+        read = [*LANDLOCK_READABLE, *etc_files.shared_paths(), *self._readable(launch)]
+        write = [*LANDLOCK_WRITABLE, *_writable(launch)]
+        if self.own_mounts:
+            write += [TMP, SHM]
+        elif self.has_own_users:  # otherwise /dev/shm holds the memory and secrets of other apps with the same uid
+            read.append("/sys")
+            write += ["/dev", TMP] if self.shares_tmp else ["/dev"]
+        return {"read": read, "write": write}
+
+    def _etc(self, launch: Launch) -> dict[str, str]:
+        """Write the app's own files for /etc. Return the source of each path that it has there."""
         owner = self.owner_of(launch.user_name)
-        return etc_files.write_own_files(launch, owner or os.getuid(), owner or os.getgid())
+        own = etc_files.write_own_files(launch, owner or os.getuid(), owner or os.getgid())
+        shared = {path: path for path in etc_files.shared_paths()}
+        return shared | own | {"/etc/resolv.conf": etc_files.copy_resolver(launch)}
 
     def _mounts(self, launch: Launch) -> dict[str, Any]:
-        """Return the `mounts` option of `confine.py`.
-
-        A directory that the app's user cannot enter, such as /root, is replaced by one that holds only the app's paths.
-        """
-        readable, writable = self._readable(launch), _writable(launch)
-        private = [SHM] if self.rung is SandboxLevel.UID else [TMP, SHM]
-        tmpfs = dict.fromkeys(private, f"mode=1777,size={PRIVATE_TMP_BYTES}")
-        if self.rung is SandboxLevel.UID:
-            closed = [closed_ancestor(Path(path)) for path in (*readable, *writable)]
-            tmpfs |= {str(path): "mode=0755,size=1m" for path in closed if path and not path.is_relative_to(SHM)}
-
-        def covered(paths: list[str]) -> list[str]:
-            roots = [Path(folder).resolve() for folder in tmpfs]
-            return [path for path in paths if _is_below(path, [*tmpfs, *roots]) and Path(path).exists()]
-
-        files, read = self._own_etc_files(launch), covered(readable)
-        if self.rung is SandboxLevel.LANDLOCK:  # Landlock does not stop the owner of a shared file from using chmod
-            shared = (path for path in launch.readable if not any(_is_below(each, [path]) for each in writable))
-            read += [str(path) for path in shared if path.is_dir()]
+        """Return the `mounts` option of `confine.py`, for the same files as `_bubblewrap` shows."""
+        mounts = system_mounts()
+        mounts["shown"] += [(source, path, False) for path, source in self._etc(launch).items()]
+        mounts["shown"] += [(path, path, False) for path in self._readable(launch) if not _in_usr(path)]
+        mounts["shown"] += [(path, path, True) for path in _writable(launch)]
         binds = [(str(bind.source), str(bind.target), bind.writable) for bind in _binds(launch)]
-        own = [str(path) for path in _own_folders(launch)]
-        return {"tmpfs": tmpfs, "read": read, "write": covered(writable), "files": files, "own": own, "binds": binds}
+        return mounts | {"own": [str(path) for path in _own_folders(launch)], "binds": binds}
 
     def _processes_max(self, launch: Launch) -> int:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;
@@ -369,8 +373,7 @@ class Sandbox:
                 argv += ["--symlink", str(Path(folder).readlink()), folder]
             else:
                 argv += ["--ro-bind-try", folder, folder]
-        etc = {path: path for path in etc_files.shared_paths()} | self._own_etc_files(launch)
-        etc["/etc/resolv.conf"] = etc_files.copy_resolver(launch)
+        etc = self._etc(launch)
         for folder in ("/etc", "/run", "/run/freecloud", "/var", *_ancestors(list(etc))):
             argv += _folder(folder)
         for path, source in etc.items():
@@ -399,6 +402,16 @@ def sandbox_without_rung(seed: str, interpreter: Interpreter, shim_python: str) 
     return Sandbox(SandboxLevel.NONE, seed, interpreter, shim_python)
 
 
+def system_mounts() -> dict[str, Any]:
+    """Return the part of the `mounts` option of `confine.py` that all apps have."""
+    links = {folder: str(Path(folder).readlink()) for folder in SYSTEM_FOLDERS if Path(folder).is_symlink()}
+    return {
+        "links": links | {"/var/tmp": TMP},  # noqa: S108
+        "tmpfs": dict.fromkeys((TMP, SHM), f"mode=1777,size={PRIVATE_TMP_BYTES}"),
+        "shown": [(folder, folder, False) for folder in ("/usr", *SYSTEM_FOLDERS) if folder not in links],
+    }
+
+
 def _confine(python: str, script: str, options: dict[str, Any]) -> list[str]:
     return [python, "-I", "-S", script, json.dumps(options, separators=(",", ":"))]
 
@@ -409,10 +422,6 @@ def closed_ancestor(path: Path) -> Path | None:
         if folder.exists() and not folder.stat().st_mode & stat.S_IXOTH:
             return folder.resolve()
     return None
-
-
-def _is_below(path: str, folders: list[str | Path]) -> bool:
-    return any(form.is_relative_to(folder) for form in (Path(path), Path(path).resolve()) for folder in folders)
 
 
 def _writable(launch: Launch) -> list[str]:

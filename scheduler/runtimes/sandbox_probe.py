@@ -37,7 +37,7 @@ from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime, read_file
 from scheduler.runtimes.runtime import Launch, ResourceLimits
-from scheduler.runtimes.sandbox import SHM, Interpreter, Sandbox, SandboxLevel, sandbox_without_rung
+from scheduler.runtimes.sandbox import Interpreter, Sandbox, SandboxLevel, sandbox_without_rung, system_mounts
 
 PROBE_S_MAX = 15.0
 
@@ -53,6 +53,10 @@ NEEDS_CAPABILITIES = "running each app as its own user requires capabilities tha
 NEEDS_CHOWN = "cannot give a directory to an app's user: "
 NEEDS_CGROUPS = "limiting the processes of an app that runs as root requires cgroups, which this daemon cannot create"
 NEEDS_FILTER = "this daemon may neither filter TCP sockets nor copy those of apps"
+NEEDS_HIDING = (
+    "apps could read this machine's world-readable files, because this daemon can use neither a mount namespace nor "
+    "Landlock (Linux 5.19)"
+)
 NEEDS_LANDLOCK = f"the kernel does not offer Landlock ABI {confine.LANDLOCK_ABI_MIN}"
 
 SCRIPT = """
@@ -113,6 +117,7 @@ async def probe_ladder(
     groups: ControlGroups = NO_CONTROL_GROUPS,
     only: SandboxLevel | None = None,
     unsandboxed: bool = False,
+    has_owner_files: bool = True,
 ) -> SandboxProbeResult:
     """Try the rungs from the best down.
 
@@ -122,13 +127,15 @@ async def probe_ladder(
         groups: The control groups that this node may make.
         only: The one rung that the owner wants, which may be none; None: the best that holds.
         unsandboxed: The owner accepts that nothing protects this machine from its apps; used only if no rung holds.
+        has_owner_files: False in a container that has only its image, where apps may see all world-readable files.
     """
     await trio.to_thread.run_sync(lambda: folder.mkdir(mode=0o700, parents=True, exist_ok=True))
     reasons: list[tuple[SandboxLevel, str]] = []
+    must_hide = has_owner_files and only is None and not unsandboxed
     for rung in LADDER if only is None else {only} - {SandboxLevel.NONE}:
-        sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups)
+        sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups, must_hide=must_hide)
         if sandbox is not None:
-            return SandboxProbeResult(sandbox, tuple(reasons), why)
+            return SandboxProbeResult(replace(sandbox, shares_tmp=not has_owner_files), tuple(reasons), why)
         reasons.append((rung, why))
     if not unsandboxed:
         return SandboxProbeResult(None, tuple(reasons))
@@ -136,11 +143,14 @@ async def probe_ladder(
 
 
 async def probe_rung(
-    rung: SandboxLevel, folder: Path, *, seed: str, groups: ControlGroups
+    rung: SandboxLevel, folder: Path, *, seed: str, groups: ControlGroups, must_hide: bool = True
 ) -> tuple[Sandbox | None, str]:
     """The rung with the first interpreter that works on it, or None and what was wrong.
 
     A closed network is preferred. If only an open one works, the text is the error of the last attempt to close it.
+
+    Args:
+        must_hide: Reject a sandbox in which apps can read the machine's world-readable files.
     """
     missing = _missing(rung, groups)
     if missing is not None:
@@ -150,6 +160,9 @@ async def probe_rung(
     why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
     mounts = (True, False) if rung is not SandboxLevel.BUBBLEWRAP and await _can_mount() else (False,)
+    can_landlock = rung is SandboxLevel.UID and confine.landlock_abi() >= confine.LANDLOCK_FILES_ABI_MIN
+    if rung is SandboxLevel.UID and must_hide and not can_landlock:
+        mounts, why = mounts[:-1], NEEDS_HIDING
     networks, network_error = _networks(rung, scoped), ""
     if rung is SandboxLevel.UID and not can_filter_tcp() and not may_copy_descriptors(of_other_user=True):
         networks, network_error = networks[-1:], NEEDS_FILTER  # as in a container with the default capabilities
@@ -161,6 +174,7 @@ async def probe_rung(
         sandbox = replace(
             sandbox, scoped=scoped, brokered=brokered, own_network=own, supervised=supervised, own_mounts=own_mounts
         )
+        sandbox = replace(sandbox, landlocks_files=can_landlock and not own_mounts)
         closed = _open_the_way(folder) if rung is SandboxLevel.UID else []
         why_not = await _try(sandbox, folder, groups)
         if why_not is None:
@@ -228,7 +242,7 @@ async def _namespace_error() -> str:
 
 async def _can_mount() -> bool:
     """Return whether a process can create a mount namespace and mount a tmpfs in it."""
-    options = json.dumps({"mounts": {"tmpfs": {SHM: "size=1m"}, "read": [], "write": [], "files": {}}})
+    options = json.dumps({"mounts": system_mounts()})
     command = [_shim_python(), "-I", "-S", confine.__file__, options, "/bin/sh", "-c", ":"]
     with trio.move_on_after(PROBE_S_MAX):
         return (await trio.run_process(command, capture_stderr=True, check=False)).returncode == 0

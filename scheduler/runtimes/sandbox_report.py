@@ -15,6 +15,7 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
     NEEDS_CGROUPS,
     NEEDS_CHOWN,
+    NEEDS_HIDING,
     NEEDS_IDS,
     NEEDS_LANDLOCK,
     NEEDS_ROOT,
@@ -27,6 +28,7 @@ from scheduler.runtimes.sandbox_probe import (
 NETWORK = "network"
 CGROUPS = "cgroups"
 SERVICES = "services"
+FILES = "files"
 RESTART = "then restart the node"
 UNSANDBOXED = "or restart the node with --unsandboxed (FREECLOUD_UNSANDBOXED=true) if you trust every app in the mesh"
 
@@ -39,8 +41,13 @@ BWRAP_PROFILE_CURE = (
     "/etc/apparmor.d/bwrap-userns-restrict /etc/apparmor.d/disable/ && echo 'abi <abi/4.0>, profile bwrap "
     "/usr/bin/bwrap flags=(unconfined) { userns, }' >/etc/apparmor.d/bwrap && apparmor_parser -r /etc/apparmor.d/bwrap`"
 )
+HIDING_CURE = "allow mount namespaces (CAP_SYS_ADMIN), or use a kernel with Landlock"
+CONSENT = "or accept that with FREECLOUD_SANDBOX=uid"
 WSL_CURE = "set networkingMode=nat under [wsl2] in %UserProfile%\\.wslconfig and run `wsl --shutdown` in Windows"
 CONTAINER_CURE = "run the node outside it, or allow namespaces (Docker needs --privileged, which removes its isolation)"
+RUNTIME_FOLDERS = ("proc", "sys", "dev", "etc", "run", "tmp", "usr", "sbin")
+"""Container runtimes mount their own files under these."""
+
 USER_NAMESPACE_SWITCHES = (
     ("kernel.unprivileged_userns_clone", "1"),
     ("user.max_user_namespaces", "15000"),
@@ -71,7 +78,7 @@ class Machine:
 class Problem:
     """Why one sandbox level, or the network filter, is unavailable."""
 
-    part: str  # a sandbox level, NETWORK, CGROUPS or SERVICES
+    part: str  # a sandbox level, NETWORK, CGROUPS, SERVICES or FILES
     reason: str
     cure: str  # "" if none is known
 
@@ -107,7 +114,7 @@ class SandboxReport:
 
     def _lines(self) -> list[str]:
         """Leave out the problems that only `doctor` reports."""
-        return [str(problem) for problem in self.problems if problem.part not in (CGROUPS, SERVICES)]
+        return [str(problem) for problem in self.problems if problem.part not in (CGROUPS, SERVICES, FILES)]
 
 
 def explain(
@@ -133,6 +140,8 @@ def explain(
     if only is not None and not is_sandboxed:
         reason = f"the `sandbox` setting is {only.value}, so no other level was tried"
         found.append(("automatic", reason, "set it to auto"))
+    if sandbox is not None and is_sandboxed and not sandbox.hides_files:
+        found.append((FILES, "apps can read this machine's world-readable files", HIDING_CURE))
     if sandbox is not None and is_sandboxed and not sandbox.brokered:
         found.append((NETWORK, *_network(probed.network_error, machine)))
     if sandbox is not None and sandbox.brokered and sandbox.why_no_services:
@@ -158,7 +167,7 @@ def _bubblewrap(error: str, machine: Machine) -> tuple[str, str]:
         return f"the installed bubblewrap is too old ({error})", "upgrade bubblewrap to 0.4 or newer"
     if machine.is_root and machine.has_bwrap_profile and "not permitted" in error:
         reason = "AppArmor's profile bwrap-userns-restrict keeps root from giving each app its own user"
-        return f"{reason}, so apps can read this machine's world-readable files ({error})", BWRAP_PROFILE_CURE
+        return f"{reason} ({error})", BWRAP_PROFILE_CURE
     is_refusal = error.startswith("bwrap:") and re.search("namespace|[ug]id map|not permitted|Permission denied", error)
     if is_refusal and not machine.is_root and machine.switches_off:
         settings = " ".join(f"{name}={on}" for name, on in USER_NAMESPACE_SWITCHES if name in machine.switches_off)
@@ -173,6 +182,8 @@ def _bubblewrap(error: str, machine: Machine) -> tuple[str, str]:
 def _uid(error: str, machine: Machine) -> tuple[str, str]:
     if error == NEEDS_ROOT:
         return error, "run the node as root" + (" (Docker: leave out --user)" if machine.in_container else "")
+    if error == NEEDS_HIDING:
+        return error, f"{HIDING_CURE}, {CONSENT}"
     if error == NEEDS_IDS:
         return error, "map more ids into the container (rootless: add a range to /etc/subuid and /etc/subgid)"
     if error.startswith(NEEDS_CAPABILITIES):
@@ -238,11 +249,10 @@ def _services_cure(sandbox: Sandbox, machine: Machine) -> str:
 def inspect_machine(state_directory: Path) -> Machine:
     """Collect the facts. Blocks."""
     status = dict(line.partition(":\t")[::2] for line in read_file("/proc/self/status").decode("latin-1").split("\n"))
-    has_marker = any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv"))
     return Machine(
         kernel=os.uname().release,
         is_root=os.getuid() == 0,
-        in_container=has_marker or status.get("Seccomp") == "2",
+        in_container=_is_app_container() or status.get("Seccomp") == "2",
         apparmor_restricts=_setting("kernel.apparmor_restrict_unprivileged_userns") == "1",
         switches_off=tuple(name for name, _ in USER_NAMESPACE_SWITCHES if _setting(name) == "0"),
         landlock_abi=confine.landlock_abi(),
@@ -251,6 +261,21 @@ def inspect_machine(state_directory: Path) -> Machine:
         closed_folder=str(closed_ancestor(state_directory) or ""),
         has_bwrap_profile=b"unpriv_bwrap (enforce)" in read_file("/sys/kernel/security/apparmor/profiles"),
     )
+
+
+def has_owner_files(state_directory: Path) -> bool:
+    """Return False in a container into which nothing is mounted besides its state and the runtime's files. Blocks."""
+    if not _is_app_container():
+        return True
+    state = state_directory.resolve()
+    mounted = (Path(os.fsdecode(line.split()[4])) for line in read_file("/proc/self/mountinfo").splitlines())
+    others = (path for path in mounted if not state.is_relative_to(path) and not path.is_relative_to(state))
+    return any(path.parts[1] not in RUNTIME_FOLDERS for path in others)
+
+
+def _is_app_container() -> bool:
+    has_marker = any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv"))
+    return has_marker or "KUBERNETES_SERVICE_HOST" in os.environ
 
 
 def _setting(name: str) -> str:

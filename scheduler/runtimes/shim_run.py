@@ -91,7 +91,7 @@ class Shim:
         self.oom_kills = OomKills(self.cgroups)
         self.oom_message = str(spec.get("oom_message", f"killed: {OUT_OF_MEMORY}"))
         self.shortage_message = str(spec.get("shortage_message", self.oom_message))
-        self.memory_facts = {name: spec.get(name) for name in ("memory_reserved_bytes", "is_unlimited")}
+        self.launch_facts = {name: spec.get(name) for name in ("memory_reserved_bytes", "is_unlimited", "hides_files")}
 
     # --- starting ------------------------------------------------------------------------------------------------
 
@@ -475,7 +475,7 @@ class Shim:
             "oom_kills": self.oom_kills.count,
             "oom_message": self.oom_message,
             "own_ports": self.own_ports.pairs() if self.own_ports else [],
-            **self.memory_facts,
+            **self.launch_facts,
         }
 
     def write_status(self) -> None:

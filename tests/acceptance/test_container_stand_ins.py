@@ -16,12 +16,14 @@ import pytest
 
 from scheduler.runtimes.procfs import numbers_in
 from tests.e2e import container_app
-from tests.e2e.cluster import Daemon, wait_until
+from tests.e2e.cluster import Daemon, cluster, wait_until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="mapping user ids needs root")]
 
 ROOT = Path(__file__).resolve().parents[2]
 REMAPPED = (sys.executable, "-m", "tests.e2e.user_namespace")
+WITHOUT_MOUNTS = ("setpriv", "--bounding-set=-sys_admin")
+WITHOUT_LANDLOCK = (sys.executable, "-m", "tests.e2e.without_landlock")
 AS_PID_1 = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")
 
 PROBE = """
@@ -80,6 +82,40 @@ def test_root_that_cannot_give_apps_a_user_is_told_why(folder: Path, prefix: tup
     done = subprocess.run([*prefix, sys.executable, "-c", PROBE, str(folder)], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert "this node runs no apps" in done.stdout and advice in done.stdout
+
+
+def test_a_sandbox_that_cannot_hide_files_needs_consent_and_its_apps_restart_in_a_better_one(folder: Path) -> None:
+    (folder / "web").mkdir()
+    shutil.copy(container_app.__file__, folder / "web/app.py")
+    (folder / "web/app.yaml").write_text("name: web\ncommand: python app.py\n")
+    (letter := folder / "letter.txt").write_text("private")
+    letter.chmod(0o644)
+    with cluster(folder) as mesh:
+        mesh.nodes.append(node := mesh.new_node("n1"))
+
+        def restart(prefix: tuple[str, ...], **environment: str) -> None:
+            node.kill_daemon()
+            node.prefix, node.environment = prefix, environment
+            assert node.up().status == 0
+
+        def readable() -> list[str] | None:
+            status, _, body = node.get("web", f"/?{letter},/etc/passwd")
+            return json.loads(body)["readable"] if status == 200 else None
+
+        node.prefix = (*WITHOUT_LANDLOCK, *WITHOUT_MOUNTS)
+        for done in (node.run("up", "--name", "n1", "--detach"), node.run("status"), node.run("doctor")):
+            assert "world-readable files" in done.out + done.err and "FREECLOUD_SANDBOX=uid" in done.out + done.err
+        done = node.run("deploy", "--manifest", str(folder / "web/app.yaml"))
+        assert done.status != 0 and "has no sandbox (`freecloud doctor`" in done.err
+
+        restart(node.prefix, FREECLOUD_SANDBOX="uid")
+        done = node.run("deploy", "--manifest", str(folder / "web/app.yaml"))
+        assert done.status == 0, done.err
+        assert readable() == [str(letter), "/etc/passwd"]
+        assert "note: apps can read this machine's world-readable files" in node.run("doctor").out
+
+        restart((), FREECLOUD_SANDBOX="uid")
+        wait_until("the app runs with the files hidden", lambda: readable() == ["/etc/passwd"])
 
 
 @pytest.mark.parametrize(

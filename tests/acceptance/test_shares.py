@@ -449,11 +449,10 @@ def test_a_process_has_its_folders_without_bubblewrap(level: str) -> None:
             each.chmod(0o2775)
         check_family_folder(node, "web", "files/family", family)
         deploy(node, own / "other", f"name: other\n{SERVER}")
-        with tempfile.TemporaryDirectory(dir="/var/tmp") as visible:  # the app has a /tmp of its own
-            song = write(Path(visible), {"song": "la"}) / "song"
+        with tempfile.TemporaryDirectory(dir="/var/tmp") as outside:
+            song = write(Path(outside), {"song": "la"}) / "song"
             done = shell(node, "other", f"chmod 4755 {song}; touch own; chmod 4755 own; stat -c %a own")
             assert (done.out, song.stat().st_mode & stat.S_ISUID) == ("4755\n", 0)
-            assert level != "landlock" or "Operation not permitted" in done.err
 
 
 @pytest.mark.nightly

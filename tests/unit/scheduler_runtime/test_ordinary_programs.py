@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import random
 import secrets
 import shutil
 import socket
 import subprocess
+import tempfile
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,7 @@ import pytest
 
 from scheduler.agent.replica_files import write_secrets
 from scheduler.ports import free_port
+from scheduler.runtimes import confine
 from scheduler.runtimes.etc_files import hosts_file
 from scheduler.runtimes.listening import listening_addresses
 from scheduler.runtimes.logs import read_tail
@@ -227,11 +230,43 @@ async def test_the_uid_level_works_below_a_private_directory_and_keeps_it_privat
         state.symlink_to(private / "state")
     (state / "apps").mkdir()
     sandbox = await with_mounts(SandboxLevel.UID, state)
-    code = f"open('file', 'w').close(); tell(found=os.listdir({str(private)!r}))"
+    code = f"open('file', 'w').close(); tell(found=os.path.exists({str(private / 'notes.txt')!r}))"
     launch = app(sandbox, state, code)
-    assert await result_of(sandbox, launch) == {"found": ["state"]}
+    assert await result_of(sandbox, launch) == {"found": False}
     assert (launch.work / "file").exists()
     assert private.stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("own_mounts", [True, False], ids=["mount namespace", "Landlock alone"])
+@pytest.mark.parametrize("which", [SandboxLevel.UID, SandboxLevel.LANDLOCK], ids=lambda which: which.value)
+async def test_files_that_every_user_may_read_are_hidden_without_bubblewrap(
+    which: SandboxLevel, own_mounts: bool, home: Path
+) -> None:
+    sandbox = await with_mounts(which, home)
+    if not own_mounts:
+        if confine.landlock_abi() < confine.LANDLOCK_FILES_ABI_MIN:
+            missing_in_kernel("no Landlock in this kernel")
+        sandbox = replace(sandbox, own_mounts=False, landlocks_files=which is SandboxLevel.UID)
+    code = """
+def can_read(path):
+    try:
+        return bool(os.listdir(path) if os.path.isdir(path) else open(path).read())
+    except OSError:
+        return False
+os.mkdir("folder")
+open("file", "w").close()
+os.rename("file", "folder/file")
+tell(readable=[path for path in os.environ["PATHS"].split() if can_read(path)])
+"""
+    with tempfile.NamedTemporaryFile(dir="/var/tmp") as beside:
+        letters = [Path(beside.name), home.parent / "letter.txt"]
+        for letter in letters:
+            letter.write_text("private")
+            letter.chmod(0o644)
+        through_proc = f"/proc/{os.getpid()}/root{beside.name}"
+        paths = [*map(str, letters), through_proc, "/etc/shells", "/var/lib", "/etc/passwd", "/usr"]
+        launch = app(sandbox, home, code, environment={"PATHS": " ".join(paths)})
+        assert await result_of(sandbox, launch) == {"readable": ["/etc/passwd", "/usr"]}
 
 
 def test_localhost_is_only_ipv4_and_other_names_stay() -> None:

@@ -28,7 +28,7 @@ from scheduler.runtimes.sandbox_probe import (
     SandboxProbeResult,
     probe_ladder,
 )
-from scheduler.runtimes.sandbox_report import Machine, SandboxReport, explain, inspect_machine
+from scheduler.runtimes.sandbox_report import Machine, SandboxReport, explain, has_owner_files, inspect_machine
 from tests.unit.scheduler_runtime.launching import bare_sandbox
 
 LAPTOP = Machine(
@@ -204,3 +204,17 @@ def test_doctor_notes_why_a_node_runs_no_apps_with_uses(own_mounts: bool, cure: 
     assert note["ok"]
     assert note["text"].startswith(f"note: this node runs no apps with `uses`: {sandbox.why_no_services}")
     assert cure in note["text"]
+
+
+@pytest.mark.parametrize(
+    ("is_container", "mounted", "expected"),
+    [(True, "/run/join", False), (True, "/data/node/apps", False), (True, "/srv/media", True), (False, "/run", True)],
+)
+def test_only_a_container_without_further_mounts_has_no_files_of_the_owner(
+    is_container: bool, mounted: str, expected: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    places = ("/", "/proc", "/dev/shm", "/etc/hosts", "/data", mounted)
+    table = "".join(f"30 20 0:1 / {place} rw - ext4 /dev/sda rw\n" for place in places).encode()
+    monkeypatch.setattr("scheduler.runtimes.sandbox_report.read_file", lambda path: table)
+    monkeypatch.setattr("scheduler.runtimes.sandbox_report._is_app_container", lambda: is_container)
+    assert has_owner_files(Path("/data/node")) is expected

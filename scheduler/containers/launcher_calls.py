@@ -139,7 +139,7 @@ def apply_guard(guard: dict[str, Any], word: bytes = b"l") -> None:
 
 
 def _forbid_listening() -> None:
-    """Allow binding only TCP ports that the kernel chooses, as `confine.restrict_listening` does."""
+    """Allow binding only TCP ports that the kernel chooses, as `confine.apply_landlock` does."""
     attributes, rule = struct.pack("QQ", 0, 1), struct.pack("QQ", 1, 0)
     ruleset = check(_libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot use Landlock")
     check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, 2, rule, 0), "cannot add a Landlock port rule")

@@ -158,12 +158,8 @@ def main() -> None:
         die_with_parent(options["death_signal"])
     if "landlock" in options or "seccomp" in options or options.get("scoped"):
         check(_libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "no_new_privs")
-    if "listen_at" in options:
-        restrict_listening(options["listen_at"])
-    if "landlock" in options:
-        restrict_files(options["landlock"]["read"], options["landlock"]["write"])
-    if options.get("scoped"):
-        restrict_scope()
+    if "landlock" in options or "listen_at" in options or options.get("scoped"):
+        apply_landlock(options.get("landlock"), options.get("listen_at"), scoped=options.get("scoped", False))
     if "seccomp" in options:
         restrict_calls(
             no_unix=options["seccomp"] == "no-unix",
@@ -399,41 +395,27 @@ def read_environment(fd: int) -> dict[str, str]:
     return environment
 
 
-def restrict_files(readable: list[str], writable: list[str]) -> None:
-    """Allow only these paths and what is below them, and from ABI 6 on no signals to outside processes."""
+def apply_landlock(paths: dict[str, list[str]] | None, port: int | None, *, scoped: bool) -> None:
+    """Apply the options `landlock`, `listen_at` and `scoped`.
+
+    They share one ruleset. Beside one for files, any other would forbid every rename between directories.
+    """
     abi = landlock_abi()
-    if abi < LANDLOCK_FILES_ABI_MIN:
-        fail(f"the kernel has Landlock ABI {abi}, but {LANDLOCK_FILES_ABI_MIN} or later is required")
-    everything = (1 << LANDLOCK_FS_BITS.get(abi, 16)) - 1
-    attributes = struct.pack("QQQ", everything, 0, LANDLOCK_SCOPES if abi >= LANDLOCK_ABI_MIN else 0)
+    everything = (1 << LANDLOCK_FS_BITS.get(abi, 16)) - 1 if paths else 0
+    network = 0 if port is None else LANDLOCK_BIND_TCP
+    attributes = struct.pack("QQQ", everything, network, LANDLOCK_SCOPES if scoped else 0)
     ruleset = check(
         _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock ruleset"
     )
-    for paths, rights in ((readable, LANDLOCK_READ), (writable, everything)):
-        for path in paths:
-            allow_path(ruleset, path, rights)
-    check(_libc.syscall(LANDLOCK_RESTRICT_SELF, ruleset, 0), "landlock")
-    os.close(ruleset)
-
-
-def restrict_listening(port: int) -> None:
-    """By Landlock: TCP ports to bind to. 0 stands for any that the kernel chooses: none of them is a neighbour's."""
-    attributes = struct.pack("QQ", 0, LANDLOCK_BIND_TCP)
-    ruleset = check(
-        _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock port ruleset"
-    )
-    for allowed in (0, port):
-        rule = struct.pack("QQ", LANDLOCK_BIND_TCP, allowed)
-        check(_libc.syscall(LANDLOCK_ADD_RULE, ruleset, LANDLOCK_RULE_PORT, rule, 0), "cannot add a Landlock port rule")
-    check(_libc.syscall(LANDLOCK_RESTRICT_SELF, ruleset, 0), "landlock")
-    os.close(ruleset)
-
-
-def restrict_scope() -> None:
-    attributes = struct.pack("QQQ", 0, 0, LANDLOCK_SCOPES)
-    ruleset = check(
-        _libc.syscall(LANDLOCK_CREATE_RULESET, attributes, len(attributes), 0), "cannot create a Landlock ruleset"
-    )
+    if paths:
+        for kind, rights in (("read", LANDLOCK_READ), ("write", everything)):
+            for path in paths[kind]:
+                allow_path(ruleset, path, rights)
+    if port is not None:
+        for allowed in (0, port):  # 0 stands for any that the kernel chooses, which is never a neighbour's
+            rule = struct.pack("QQ", LANDLOCK_BIND_TCP, allowed)
+            added = _libc.syscall(LANDLOCK_ADD_RULE, ruleset, LANDLOCK_RULE_PORT, rule, 0)
+            check(added, "cannot add a Landlock port rule")
     check(_libc.syscall(LANDLOCK_RESTRICT_SELF, ruleset, 0), "landlock")
     os.close(ruleset)
 

@@ -275,6 +275,7 @@ class Sandbox:
                     *launch.command,
                 ]
             case SandboxLevel.LANDLOCK:
+                inner["scoped"] = True
                 inner |= {"seccomp": "no-unix", "no_sysv_shm": not (self.own_mounts or launch.needs_sysv_shm)}
             case SandboxLevel.UID:
                 inner["scoped"] = self.scoped

@@ -59,7 +59,7 @@ def test_a_first_process_with_remapped_ids_runs_apps_reaps_them_and_stops_them(f
             [init] = children(container.pid)
             done = node.run("deploy", "--manifest", str(folder / "web/app.yaml"))
             assert done.status == 0, done.err
-            private = [str(node.home), str(node.home / "identity")]
+            private = [str(node.home / "logs"), str(node.home / "identity")]
             answer = json.loads(node.get("web", "/?" + ",".join([*private, "/etc/passwd"]))[2])
             assert 1000 < answer["uid"] < 65534
             assert answer["readable"] == ["/etc/passwd"]

@@ -247,6 +247,7 @@ async def test_files_that_every_user_may_read_are_hidden_without_bubblewrap(
         if confine.landlock_abi() < confine.LANDLOCK_FILES_ABI_MIN:
             missing_in_kernel("no Landlock in this kernel")
         sandbox = replace(sandbox, own_mounts=False, landlocks_files=which is SandboxLevel.UID)
+        sandbox = replace(sandbox, supervised=sandbox.scoped)  # its Landlock rules for ports must not forbid renames
     code = """
 def can_read(path):
     try:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from cli import output
 from daemon.apps.source.pack import BYTES_MAX
-from daemon.apps.source.source_files import ENTRIES_MAX, TOO_MUCH, SourceFile, is_env_file, select
-from daemon.providers.sites_source import StaticApp, is_private, unpack
+from daemon.apps.source.source_files import ENTRIES_MAX, TOO_MUCH, SourceFile, select
+from daemon.providers.sites_source import StaticApp, unpack
 from mesh.errors import UsageError
-
-PRIVATE_KEY = re.compile(rb"\s*-----BEGIN [A-Z ]*PRIVATE KEY")
+from mesh.secret_files import KEY_FILE_BYTES_MAX, holds_private_key, is_env_file, is_secret_path, may_hold_private_key
 
 Files = dict[str, Path]
 """Real paths, by the path below a folder with forward slashes."""
@@ -39,14 +37,10 @@ def source_files(source: Path, project: Path, without: Sequence[Path]) -> Files:
 def _exposes_private_file(file: SourceFile, source: Path) -> bool:
     """Check for a link with a public name to a private file, and warn about it."""
     target = file.real.relative_to(os.path.commonpath([source.resolve(), file.real])).as_posix()
-    is_exposed = _is_secret(target) and not _is_secret(file.path.relative_to(source).as_posix())
+    is_exposed = is_secret_path(target) and not is_secret_path(file.path.relative_to(source).as_posix())
     if is_exposed:
         output.warn(f"{file.path} is left out, because it links to the private file {file.real}")
     return is_exposed
-
-
-def _is_secret(path: str) -> bool:
-    return is_private(path) or is_env_file(path.rpartition("/")[2])
 
 
 def copy_source(source: Path, project: Path, without: Sequence[Path], copy: Path) -> None:
@@ -89,10 +83,10 @@ def _walk(top: Path) -> Iterator[tuple[str, Path]]:
                 raise UsageError(f"the site has more than {5 * ENTRIES_MAX} files and folders", hint="check `root`")
             path, real = prefix + entry.name, Path(os.path.realpath(entry))
             if entry.is_symlink() and (
-                not real.is_relative_to(top) or real in around or _is_secret(real.relative_to(top).as_posix())
+                not real.is_relative_to(top) or real in around or is_secret_path(real.relative_to(top).as_posix())
             ):
                 _warn_of_link(path)
-            elif real.is_dir() and not is_private(path):
+            elif real.is_dir() and not is_secret_path(path):
                 pending.append((f"{path}/", real, (*around, real)))
             elif real.is_file():
                 yield path, real
@@ -118,7 +112,7 @@ def prebuilt_files(app: StaticApp, source: Path, project: Path, without: Sequenc
         _warn_of_link(path)
         del files[path]
     built_at = max((real.stat().st_mtime for real in files.values()), default=0)
-    inputs = [file for file in select(source, project).files if not is_private(file.path.name)]
+    inputs = [file for file in select(source, project).files if not is_secret_path(file.path.name)]
     newer = [file.path for file in inputs if file.real.stat().st_mtime > built_at]
     if app.build and files and newer:
         stale = f"{source / app.root} may be out of date: {newer[0]} changed after it was built"
@@ -129,15 +123,17 @@ def prebuilt_files(app: StaticApp, source: Path, project: Path, without: Sequenc
 def public_files(files: Mapping[str, Path]) -> Files:
     """Drop dotfiles, manifests, files of environment variables and private keys. Warn about databases."""
     for path in files:
-        if is_env_file(path.rpartition("/")[2]):
+        name = path.rpartition("/")[2]
+        is_expected = name.startswith((".", "app.y")) and not is_env_file(name)
+        if is_secret_path(name) and not is_expected:
             output.note(f"{path} is not published, because it may contain secrets")
     public = {}
     for path, real in files.items():
-        if _is_secret(path):
+        if is_secret_path(path):
             continue
         with real.open("rb") as file:
-            head = file.read(64)
-        if PRIVATE_KEY.match(head):
+            head = file.read(KEY_FILE_BYTES_MAX)
+        if may_hold_private_key(path, real.stat().st_size) and holds_private_key(head):
             output.warn(f"{path} is not published, because it is a private key")
             continue
         if head.startswith(b"SQLite format 3"):

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import about, client_of, duration_ms, verb
 from cli.storage.buckets import duration_text
-from daemon.client import segment
+from daemon.client import Client, segment
 from mesh.errors import UsageError
+from mesh.secret_files import is_secret_path
 
 if TYPE_CHECKING:
-    from daemon.documents.cdn import PublicBucket, PublicBuckets
-    from daemon.documents.files import Bucket
+    from daemon.documents.cdn import PublicBucket, PublicBuckets, WithheldObjects
+    from daemon.documents.files import Bucket, Buckets
 
 EXAMPLE = "freecloud storage public site --website --cache 1h"
+WITHHELD_SHOWN_MAX = 20
 NONE_PUBLIC = "no bucket is public; publish one with `freecloud storage public BUCKET`"
 
 
@@ -47,7 +50,34 @@ def run(options: argparse.Namespace) -> int:
             output.note(f"its CDN may still have copies; check with `freecloud storage purge {bucket['name']}`")
     else:
         _show(bucket)
+        withheld: WithheldObjects = client.get(f"{path}/withheld")
+        _warn_of_withheld(withheld["keys"])
+        if not withheld["is_complete"]:
+            output.note("the bucket is too large to name every file that is withheld because it may hold secrets")
     return 0
+
+
+def warn_of_withheld_uploads(client: Client, bucket: str, keys: Iterable[str]) -> None:
+    """Name those of these new objects that visitors will not get, if the bucket is public."""
+    if secret := sorted(filter(is_secret_path, keys)):
+        answer: Buckets = client.get("/v1/buckets")
+        if any(each["name"] == bucket and each.get("public") for each in answer["buckets"]):
+            _warn_of_withheld(secret)
+
+
+def _warn_of_withheld(keys: Sequence[str]) -> None:
+    """Name the objects that may hold secrets. A hidden folder, such as `.git`, is named in place of its files."""
+    names = list(dict.fromkeys(map(_hidden_folder_or_key, keys)))
+    shown = names[:WITHHELD_SHOWN_MAX]
+    if len(names) > len(shown):
+        shown.append(f"and {len(names) - len(shown)} more")
+    if shown:
+        output.warn(f"visitors do not get these files, because they may hold secrets: {', '.join(shown)}")
+
+
+def _hidden_folder_or_key(key: str) -> str:
+    folders = (key[: end + 1] for end, character in enumerate(key) if character == "/")
+    return next(filter(is_secret_path, folders), key)
 
 
 def access_text(bucket: Bucket | PublicBucket) -> str:

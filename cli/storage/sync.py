@@ -22,6 +22,7 @@ from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import Downloads
 from cli.storage.object_store import ObjectStore
 from cli.storage.parallel import Reached, try_each
+from cli.storage.public import warn_of_withheld_uploads
 from cli.storage.summary import Outcome, Summary
 from cli.storage.sync_plan import DownPlan, Step, Sync, plan_down, plan_up
 from daemon.base.sizes import format_size
@@ -106,6 +107,7 @@ def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
         if not _may_remove(sync, some):
             break
         _take(sync, options, some, send)
+    warn_of_withheld_uploads(sync.store.client, options.bucket, (step.key for step in files))
     return steps
 
 

@@ -13,7 +13,7 @@ from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
 from cli.options import client_of
-from cli.storage import buckets, file_names, file_uploads, local_tree, partials, paths
+from cli.storage import buckets, file_names, file_uploads, local_tree, partials, paths, public
 from cli.storage.attributes import Attributes, is_folder
 from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import Downloads, missing_error, place_of
@@ -67,6 +67,7 @@ def upload(options: argparse.Namespace) -> int:
     put_all([source for source in sources if source.is_folder])
     unmarked = file_uploads.held_back(sources, stored_keys)
     put_all([source for source in sources if not source.is_folder and not source.key.startswith(unmarked)])
+    public.warn_of_withheld_uploads(store.client, options.bucket, stored_keys)
     return summary.finish("uploaded", is_json=options.json)
 
 

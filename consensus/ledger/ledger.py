@@ -166,6 +166,10 @@ class Ledger:
     # --- reading ----------------------------------------------------------------------------------------------
 
     @property
+    def node_id(self) -> NodeId:
+        return self._me
+
+    @property
     def leader(self) -> NodeId | None:
         """The current leader, as far as this node knows."""
         return self._group.leader

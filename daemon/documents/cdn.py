@@ -19,6 +19,13 @@ class PublicBucket(TypedDict):
     warnings: list[str]  # Reasons why a URL may not work
 
 
+class WithheldObjects(TypedDict):
+    """The objects of a bucket that readers without a key never get, because they may hold secrets."""
+
+    keys: list[str]  # In key order
+    is_complete: bool  # False if the bucket is too large to examine all objects; the rest is filtered all the same
+
+
 class PublicBuckets(TypedDict):
     """All public buckets."""
 

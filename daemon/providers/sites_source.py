@@ -11,9 +11,8 @@ from scheduler.manifest.manifest import STATIC
 from scheduler.manifest.manifest_fields import Section
 from scheduler.manifest.manifest_reader import KEYS, parse
 from scheduler.manifest.yaml_nodes import read_tree
-from scheduler.static.site import is_private
 
-__all__ = ["StaticApp", "is_private", "python_requirements", "read_static_app", "unpack"]
+__all__ = ["StaticApp", "python_requirements", "read_static_app", "unpack"]
 
 SITE_KEYS = ("name", "source", "runtime", "kind", "root", "spa", "install", "build")
 BUILD_KEYS = ("env", "secrets")

@@ -7,6 +7,7 @@ import secrets
 import shlex
 from pathlib import Path
 
+from mesh import secret_files
 from mesh.errors import FailedError
 from scheduler.runtimes.command import FRONT_PROGRAM
 
@@ -45,10 +46,11 @@ def install_front_program(programs: Path, python: Path) -> None:
 
 def _copy_program(target: Path, main: str, modules: tuple[str, ...]) -> Path:
     package = target / "scheduler" / "static"
-    for folder in (target, package.parent, package):
+    for folder in (target, target / "mesh", package.parent, package):
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)
     _write(target / "__main__.py", f"from scheduler.static.{main} import main\n\nmain()\n".encode())
+    _write(target / "mesh" / "secret_files.py", Path(secret_files.__file__).read_bytes())
     for name in modules:
         _write(package / f"{name}.py", Path(__file__).with_name(f"{name}.py").read_bytes())
     return target

@@ -7,10 +7,11 @@ from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import quote
 
+from mesh.secret_files import is_secret_path
 from scheduler.static import media_types
 from scheduler.static.file_cache import GZIP_FILE_BYTES_MAX, GZIP_FILE_BYTES_MIN, FileCache
 from scheduler.static.protocol import Request, accepts_encoding, failed_precondition, requested_range
-from scheduler.static.site import INDEX, NOT_FOUND_PAGE, REVALIDATE, File, Site, cache_control, is_private
+from scheduler.static.site import INDEX, NOT_FOUND_PAGE, REVALIDATE, File, Site, cache_control
 
 PRECOMPRESSED = (("br", ".br"), ("gzip", ".gz"))
 
@@ -55,7 +56,7 @@ class Responder:
             file = file or self._open(f"{path}.html", resources)
         if file is not None:
             return await self._serve(request, file, resources, vary=[])
-        if self.spa and may_fall_back and not is_private(path) and _is_page_request(request):
+        if self.spa and may_fall_back and not is_secret_path(path) and _is_page_request(request):
             file = self._open(INDEX, resources)
             if file is not None:
                 return await self._serve(request, file, resources, vary=["Accept"])

@@ -10,9 +10,10 @@ import os
 import re
 import stat
 
+from mesh.secret_files import holds_private_key, is_secret_path, may_hold_private_key
+
 INDEX = "index.html"
 NOT_FOUND_PAGE = "404.html"
-MANIFESTS = ("app.yaml", "app.yml")
 
 REVALIDATE = "no-cache"
 IMMUTABLE = "public, max-age=31536000, immutable"
@@ -46,29 +47,25 @@ class Site:
 
     def open(self, path: str) -> File | None:
         """Open a file by its path below the root. Return None if it is missing, private or not a regular file."""
-        if is_private(path):
+        if is_secret_path(path):
             return None
         try:
             # Checked first, because most lookups are for files that do not exist and `realpath` costs more.
             if not stat.S_ISREG(os.stat(self._prefix + path).st_mode):  # noqa: PTH116
                 return None
             real = os.path.realpath(self._prefix + path)
-            if not real.startswith(self._prefix) or is_private(real[len(self._prefix) :]):
+            if not real.startswith(self._prefix) or is_secret_path(real[len(self._prefix) :]):
                 return None
             fd = os.open(real, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError as error:
             if error.errno in _MISSING:
                 return None
             raise
-        return File(path, fd, os.fstat(fd))
-
-
-def is_private(path: str) -> bool:
-    """Return whether a path below the root must never be served. This also covers `.` and `..`."""
-    segments = path.split("/")
-    if segments[0] == ".well-known":
-        del segments[0]
-    return any(segment.startswith(".") or segment.lower() in MANIFESTS for segment in segments)
+        file = File(path, fd, os.fstat(fd))
+        if may_hold_private_key(real, file.size) and holds_private_key(os.pread(fd, file.size, 0)):
+            file.close()
+            return None
+        return file
 
 
 def cache_control(path: str) -> str:

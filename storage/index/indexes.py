@@ -23,7 +23,7 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import is_quorum
-from mesh.errors import ConflictError, MissingError, UnavailableError, UsageError
+from mesh.errors import ConflictError, MissingError, NoQuorumError, UnavailableError, UsageError
 from mesh.names import NodeId
 from storage.index.index_buckets import CACHED_MAX, BucketFacts
 from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
@@ -193,6 +193,18 @@ class Indexes:
             await self.refresh_ledger()
             if (hosted := await self._groups.open(slot_of(bucket_name), deadline=now + FRESH_S)) is not None:
                 await self._refresh(hosted, allow_stale=True)
+
+    def check_revocations(self, bucket_name: str = "") -> None:
+        """Raise NoQuorumError if stale copies may lack a revocation: the cluster state's, or else a bucket's index.
+
+        A copy lacks none if it has applied its whole log and every quorum includes this node, as with two voters.
+        """
+        hosted = self._groups.hosted.get(slot_of(bucket_name)) if bucket_name else None
+        status = self._ledger.status() if hosted is None else hosted.group.status()
+        others = [voter for voter in status.configuration.all_voters() if voter != self._ledger.node_id]
+        if status.applied < status.last_index or is_quorum(status.configuration, others):
+            why = "it has no quorum, so it may have missed a revocation"
+            raise NoQuorumError("this node cannot check who may read the files", why=why, hint="try another node")
 
     async def catch_up_groups(self, *, deadline: float) -> None:
         """Run a read barrier on every group, for a caller that must not see a stale copy.

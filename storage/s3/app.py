@@ -70,6 +70,8 @@ class S3App:
 
     async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
         context = self._context
+        if context.public is not None:
+            await context.public.confirm_access()
         published = context.public if context.serves_unsigned else None
         if published is not None and public.takes(published, head):
             return await public.answer(context, published, head)

@@ -18,7 +18,7 @@ from storage.s3.operation import S3Request
 from storage.s3.request import AccessKey, RequestHead
 from storage.s3.responses import XML, Response
 from storage.s3.signature import Authenticated, is_valid_header
-from storage.s3.unsupported import ENCRYPTED, refuse_private_acl, refuse_unsupported_headers, subresource_of
+from storage.s3.unsupported import ENCRYPTED, refuse_unsupported_headers, subresource_of
 from storage.s3.xml_text import DECLARATION, write_xml
 
 OPERATION = "PostObject"
@@ -96,7 +96,6 @@ async def post_object(context: S3Context, form: Form, key: AccessKey, origin: st
     # The headers of the HTTP request are not signed, so none of them applies to the object.
     head = replace(form.head, key=fields["key"], query={}, headers=_headers_of(fields))
     await refuse_unsupported_headers(context, head)
-    await refuse_private_acl(context, head)
     await context.check_room(form.size_bytes_min)
     request = S3Request(context, Authenticated(key, head, None), form.content(policy), origin)
     upload = Upload(*metadata_of(request), *write_conditions(request), late_fields=request.checksum_fields)

@@ -21,7 +21,6 @@ from storage.s3.operation import Operation, S3Request, Target
 from storage.s3.payload import stored_encoding
 from storage.s3.request import RequestHead
 from storage.s3.responses import ContentResponse, Response, XmlResponse
-from storage.s3.unsupported import refuse_private_acl
 
 RECHECK_KEY_BYTES = 1 << 20
 """A larger download stops when its access key is revoked."""
@@ -211,7 +210,6 @@ async def put_object_acl(request: S3Request) -> Response:
     if not request.headers.get("x-amz-acl") or (await request.small_body()).strip():
         raise not_implemented("PutObjectAcl without a canned ACL in x-amz-acl")
     _, version_id = await _find_requested(request)
-    await refuse_private_acl(request.context, request.head)
     return Response(200, version_headers(version_id))
 
 

@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from storage.index.index_entries import StoredObject
 from storage.objects.objects import Emit
+from storage.objects.withheld import is_withheld
 from storage.s3 import cors
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied
@@ -30,7 +31,6 @@ def takes(public: PublicBuckets, head: RequestHead) -> bool:
 
 async def answer(context: S3Context, public: PublicBuckets, head: RequestHead) -> Response:
     """Answer a request without checking a signature. A missing bucket is refused exactly like a private one."""
-    await public.refresh()
     if site := public.bucket_at(head.headers.get("host", "")):
         has_slash = head.key or head.raw_path.count(b"/") > 1
         head = replace(head, bucket=site, key=f"{head.bucket}/{head.key}" if has_slash else head.bucket)
@@ -81,7 +81,7 @@ class _Reader:
     async def sandboxed_object(self) -> Response:
         if not self._head.key:
             raise access_denied("a public bucket cannot be listed")
-        if (stored := self._find(self._head.key)) is None:
+        if (stored := await self._find_public(self._head.key)) is None:
             raise self._no_such_key()
         return await self._content(stored)
 
@@ -89,11 +89,11 @@ class _Reader:
         """Serve a website. Redirects and the error page are not cached, because no purge would cover them."""
         path = self._head.key
         is_folder = not path or path.endswith("/")
-        if (stored := self._find(path + INDEX_PAGE if is_folder else path)) is not None:
+        if (stored := await self._find_public(path + INDEX_PAGE if is_folder else path)) is not None:
             response = await self._content(stored)
-        elif not is_folder and self._find(f"{path}/{INDEX_PAGE}") is not None:
+        elif not is_folder and await self._find_public(f"{path}/{INDEX_PAGE}") is not None:
             return self._redirect_to_folder()
-        elif (stored := self._find(ERROR_PAGE)) is not None:
+        elif (stored := await self._find_public(ERROR_PAGE)) is not None:
             response = object_response(self._context, replace(self._head, headers={}), stored, public=True)
             response.status = 404
             response.headers = _without(response.headers, "etag", "last-modified", "accept-ranges", "expires")
@@ -102,6 +102,13 @@ class _Reader:
             raise self._no_such_key()
         del response.headers["content-security-policy"]  # the origin is the bucket's own, so its scripts may run
         return response
+
+    async def _find_public(self, key: str) -> StoredObject | None:
+        """Find an object. One that may hold secrets is reported exactly like a missing one."""
+        stored = self._find(key)
+        if stored is None or await is_withheld(self._context.files, self._head.bucket, stored):
+            return None
+        return stored
 
     def _find(self, key: str) -> StoredObject | None:
         files = self._context.files

@@ -43,6 +43,7 @@ _V2_SUBRESOURCES = frozenset(
     b"response-content-encoding response-content-language response-content-type response-expires restore select "
     b"select-type storageClass tagging torrent uploadId uploads versionId versioning versions website".split()
 )
+_V2_BUCKET_SETTINGS = ("cors", "location", "versioning")  # any other GET without a key is a listing
 _TIMESTAMP = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _CREDENTIAL = re.compile(r"([!-.0-~]{1,128})/(([0-9]{8})/[ -.0-~]{0,64}/s3/aws4_request)")
 _SECONDS = re.compile(r"-?[0-9]{1,18}")
@@ -221,8 +222,18 @@ def _v2_query(head: RequestHead, find_key: FindKey, now_s: float) -> Authenticat
     for path in paths:
         expected = base64.b64encode(hmac.digest(key.secret.encode(), start + path + query, "sha1")).decode()
         if is_same_signature(expected, head.query["Signature"]):
+            _check_v2_limits(head, now_s)
             return Authenticated(key, replace(head, headers=headers), None)
     raise _mismatch()
+
+
+def _check_v2_limits(head: RequestHead, now_s: float) -> None:
+    """Make up for what Signature V2 leaves out: the time of signing, and a listing's parameters."""
+    if int(head.query["Expires"]) - now_s > EXPIRES_MAX_S + CLOCK_SKEW_S:
+        raise S3Error(403, "AccessDenied", f"A presigned URL must expire within {EXPIRES_MAX_S} seconds (7 days).")
+    if head.method == "GET" and not head.key and head.query.keys().isdisjoint(_V2_BUCKET_SETTINGS):
+        message = "Signature V2 does not sign a listing's prefix. Use V4, with signature_version='s3v4' in boto3."
+        raise S3Error(403, "AccessDenied", message)
 
 
 def _credential(malformed: str, credential: str, timestamp: str) -> tuple[str, str, float]:

@@ -115,6 +115,13 @@ _PUBLIC_READ = (
 )
 """Headers that are true in a public bucket."""
 
+_ACL_HEADERS = ("x-amz-acl", "x-amz-grant-")
+_PRIVATE_IN_PUBLIC = (
+    "The request asks for a private object, but anyone can read the objects of this public bucket. "
+    "Use a private bucket, or ask for the ACL public-read: `--s3-acl public-read` in rclone, `--acl public-read` in "
+    "the AWS CLI, `--acl-public` in s3cmd, `ACL` in boto3, or `default_acl` in django-storages."
+)
+
 
 def subresource_of(query: Mapping[str, str]) -> str:
     """Return the parameter that selects the operation, or "". Several are joined, and match no operation.
@@ -131,11 +138,11 @@ def subresource_of(query: Mapping[str, str]) -> str:
 
 
 async def refuse_unsupported_headers(context: S3Context, head: RequestHead) -> None:
-    """Raise NotImplemented if a header asks for a feature that this server lacks, unless it is true already."""
+    """Raise S3Error if a header asks for a feature that this server lacks, unless it is true already."""
     for name, value in head.headers.items():
         if not (name.startswith(_PREFIXES) and value) or value.lower() in _HARMLESS.get(name, ()):
             continue
-        if (name, value.lower().replace('"', "")) not in _PUBLIC_READ:
+        if (name, _plain(value)) not in _PUBLIC_READ:
             raise not_implemented(next(what for prefix, what in _FEATURES.items() if name.startswith(prefix)))
         if not await _is_public(context, head.bucket):
             message = (
@@ -143,15 +150,18 @@ async def refuse_unsupported_headers(context: S3Context, head: RequestHead) -> N
                 f"Remove it, or publish the whole bucket with `freecloud storage public {head.bucket[:100]}`."
             )
             raise S3Error(501, "NotImplemented", message)
+    if _asks_for_private_object(head) and await _is_public(context, head.bucket):
+        raise S3Error(400, "AccessControlListNotSupported", _PRIVATE_IN_PUBLIC)
 
 
-async def refuse_private_acl(context: S3Context, head: RequestHead) -> None:
-    """Raise NotImplemented if a request asks for a private object in a public bucket.
+def _asks_for_private_object(head: RequestHead) -> bool:
+    """Check whether a request gives an object an ACL that does not let everyone read it."""
+    acl = {(name, _plain(value)) for name, value in head.headers.items() if value and name.startswith(_ACL_HEADERS)}
+    return bool(acl and head.key) and head.method in ("PUT", "POST") and acl.isdisjoint(_PUBLIC_READ)
 
-    This is for forms and PutObjectAcl. Other requests are exempt, because rclone sends `private` by default.
-    """
-    if head.headers.get("x-amz-acl", "").lower() == "private" and await _is_public(context, head.bucket):
-        raise not_implemented("The ACL private in a public bucket, where anyone can read every object,")
+
+def _plain(value: str) -> str:
+    return value.lower().replace('"', "")
 
 
 async def _is_public(context: S3Context, bucket: str) -> bool:

@@ -795,6 +795,7 @@ def _s3(ask: Asker, node: Daemon) -> None:
 def _public_bucket(ask: Asker, cdn: cloudflare.CloudflareDouble) -> None:
     ask("PUT", "/v1/buckets/site")
     assert ask("PUT", "/v1/public/site", {"website": True, "cache_s": 60})["website_urls"]
+    assert ask("GET", "/v1/public/site/withheld")["is_complete"]
     zone = {"cloudflare_zone": cloudflare.ZONE, "cloudflare_token": cloudflare.TOKEN, "cloudflare_api": cdn.api}
     ask("PUT", "/v1/cdn/site", {"urls": [CLOSED_URL], "addresses": ["127.0.0.2"], **zone})
     assert ask("POST", "/v1/cdn/site/purge", {"keys": ["a.css"]})["error"] is None

@@ -245,6 +245,10 @@ def test_rclone(port: Port, tmp_path: Path) -> None:
     rclone("copy", f"{bucket}/copy", tmp_path / "back")
     assert_same_files(tree, tmp_path / "back")
     assert (tmp_path / "back" / "plain.txt").stat().st_mtime == 1_000_000
+    port.node.client.call("PUT", f"/v1/public/rclone-{port.scheme}", body={})
+    with pytest.raises(AssertionError, match="--s3-acl public-read"):
+        rclone("copy", "--s3-acl", "private", tree / "plain.txt", f"{bucket}/public")
+    rclone("copy", "--s3-acl", "public-read", tree / "plain.txt", f"{bucket}/public")
     rclone("purge", bucket)
     assert bucket.removeprefix("fc:") not in rclone("lsd", "fc:")
 

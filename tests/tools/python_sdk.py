@@ -44,6 +44,7 @@ SHARED = {
         "daemon.apps.detection.stored_settings",
         "daemon.client",
         "daemon.sending",
+        "mesh.secret_files",
         "mesh.text_files",
     )
 }

@@ -17,9 +17,10 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.config.api_settings import split_name
 from daemon.config.api_urls import s3_origin
 from daemon.config.config import is_loopback, is_unspecified, split_address
-from daemon.documents.cdn import PublicBucket, PublicBuckets
+from daemon.documents.cdn import PublicBucket, PublicBuckets, WithheldObjects
 from daemon.files.cdn.settings import Settings, check_cache
 from mesh.errors import MissingError, UnavailableError
+from storage.objects.withheld import list_withheld
 from storage.s3.public_settings import INDEX_PAGE
 
 
@@ -48,6 +49,13 @@ async def publish(call: Call) -> PublicBucket:
     if wanted.get("cache_s") is not None:
         changes["cache_s"] = check_cache(wanted["cache_s"])
     return await _change(call, changes)
+
+
+async def show_withheld(call: Call) -> WithheldObjects:
+    files, bucket = call.services.files, call.path("bucket")
+    call.note_age(await files.refresh(bucket, allow_stale=True))
+    keys, is_complete = await list_withheld(files, bucket)
+    return {"keys": keys, "is_complete": is_complete}
 
 
 async def unpublish(call: Call) -> PublicBucket:

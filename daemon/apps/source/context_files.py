@@ -28,8 +28,9 @@ from daemon.apps.images.building_context import (
 from daemon.apps.images.building_patterns import Patterns, source_patterns
 from daemon.apps.images.building_stages import plan_build
 from daemon.apps.source.git.ignores import Ignores
-from daemon.apps.source.source_files import ENTRIES_MAX, follow_links, is_env_file
+from daemon.apps.source.source_files import ENTRIES_MAX, follow_links
 from mesh.errors import UsageError
+from mesh.secret_files import is_env_file
 
 STORED_AS_SECRETS = "its values are stored as secrets"
 ARCHITECTURES = ("amd64", "arm64")

@@ -11,9 +11,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
-from daemon.apps.source.source_files import TOO_MUCH, is_env_file, select
+from daemon.apps.source.source_files import TOO_MUCH, select
 from daemon.base.reporting import Warn
 from mesh.errors import UsageError
+from mesh.secret_files import is_env_file
 
 BYTES_MAX = 1024 * 1024 * 1024
 

@@ -19,6 +19,7 @@ from daemon.apps.source.git.patterns import parse_rules
 from daemon.apps.source.git.repository import expanded, repository_around
 from daemon.apps.source.missing_content import check_content
 from mesh.errors import UsageError
+from mesh.secret_files import is_env_file
 
 ENTRIES_MAX = 20_000
 LINKED_FOLDERS_MAX = 20_000
@@ -32,8 +33,6 @@ VENV_MARK = "pyvenv.cfg"
 VENV_PARTS = (VENV_MARK, "bin", "include", "lib", "lib64", "Include", "Lib", "Scripts")
 """The entries that `python -m venv .` adds to a project's own folder."""
 
-ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
-ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)
 KEY_FILE = re.compile(r"id_(rsa|dsa|ecdsa|ed25519)|.*\.(pem|key|p12|pfx|jks|keystore)", re.IGNORECASE | re.DOTALL)
 TOO_MUCH = "add the files that the app does not need to .gitignore, or to .freecloudignore if git tracks them"
 REPLACE_LINK = "replace the link with a copy, or add it to .gitignore"
@@ -82,11 +81,6 @@ def select(source: Path, project: Path) -> Selection:
         more = f" and {len(notable) - 1} more" if len(notable) > 1 else ""
         walk.warnings.append(f"ignore rules leave {notable[0]}{more} out of the deploy")
     return Selection(files, walk.warnings, walk.empty_folders)
-
-
-def is_env_file(name: str) -> bool:
-    """Return whether a file of this name usually holds secrets."""
-    return ENV_FILE.fullmatch(name) is not None and ENV_TEMPLATE.search(name) is None
 
 
 def follow_links(path: Path, source: Path, project: Path) -> Path:

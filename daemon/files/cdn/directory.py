@@ -116,6 +116,11 @@ class Directory:
         self._follow()
         return bool(self._networks) and is_within(address, self._networks)
 
+    async def confirm_access(self) -> None:
+        await self._state_freshness.confirm()
+        if self._state_freshness.has_failed:
+            self._files.indexes.check_revocations()
+
     async def refresh(self, bucket: str = "") -> bool:
         await self._state_freshness.confirm()
         is_cacheable = True

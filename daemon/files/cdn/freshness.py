@@ -36,7 +36,7 @@ class Freshness:
         self._lock = trio.Lock()
         self._confirmed_at = -inf  # when the last successful attempt began
         self._next_at = -inf
-        self._has_failed = False
+        self.has_failed = False
 
     @property
     def is_cacheable(self) -> bool:
@@ -45,17 +45,17 @@ class Freshness:
     async def confirm(self) -> None:
         """Ask the leader if that is due. Without a quorum only one reader waits, and the others use the old copy."""
         asked_at = trio.current_time()
-        if asked_at < self._next_at or (self._has_failed and self._lock.locked()):
+        if asked_at < self._next_at or (self.has_failed and self._lock.locked()):
             return
         async with self._lock:
             if asked_at < self._next_at:
                 return
             began = trio.current_time()
             age_s = inf
-            with suppress(UnavailableError):  # the old copy is served, and nothing may cache it
+            with suppress(UnavailableError):  # nothing may cache what the old copy serves
                 age_s = await self._refresh()
-            self._has_failed = bool(age_s)
-            if self._has_failed:
+            self.has_failed = bool(age_s)
+            if self.has_failed:
                 self._next_at = trio.current_time() + CONFIRM_EVERY_S
             else:
                 self._confirmed_at, self._next_at = began, began + CONFIRM_EVERY_S

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 import trio
@@ -18,6 +19,7 @@ from daemon.files.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
 from daemon.files.cdn.settings import CdnSettings, Settings, encode
 from mesh.errors import NoQuorumError
 from mesh.http.asgi import asgi_handler
+from storage.objects.withheld import list_withheld
 from storage.s3.app import S3App
 from storage.s3.cors import RULES_MAX
 from storage.s3.cors_rules import CorsRule, cors_headers
@@ -69,9 +71,9 @@ class Node:
             self.state.secrets[name] = SecretRecord(name, 1, encode(settings), 0)
         self.state.change_count += 1
 
-    async def get(self, path: str) -> Answer:
+    async def get(self, path: str, host: str = "localhost") -> Answer:
         async with wire_to(asgi_handler(self.server.app)) as wire:
-            await wire.send(f"GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+            await wire.send(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
             return await answer_on(wire, "GET")
 
 
@@ -222,7 +224,9 @@ async def test_headers_are_accepted_only_if_they_are_true(tmp_path: Path, monkey
         ("x-amz-grant-read", 'uri="http://acs.amazonaws.com/groups/global/AllUsers"', [200, 501]),
         ("x-amz-acl", "public-read-write", [501, 501]),
         ("x-amz-acl", "authenticated-read", [501, 501]),
-        ("x-amz-acl", "bucket-owner-full-control", [200, 200]),
+        ("x-amz-acl", "Private", [400, 200]),
+        ("x-amz-acl", "bucket-owner-full-control", [400, 200]),
+        ("x-amz-grant-full-control", "id=freecloud", [400, 200]),
         ("x-amz-server-side-encryption", "AES256", [200, 200]),
         ("x-amz-object-lock-legal-hold", "OFF", [200, 200]),
         ("x-amz-object-lock-legal-hold", "ON", [501, 501]),
@@ -236,11 +240,50 @@ async def test_headers_are_accepted_only_if_they_are_true(tmp_path: Path, monkey
     assert (await server.ask("PUT", "/photos/a?acl=", x_amz_acl="public-read")).status == 200
     assert (await server.ask("PUT", "/photos/none?acl=", x_amz_acl="public-read")).error == (404, "NoSuchKey")
     assert (await server.ask("PUT", "/private/b?acl=", x_amz_acl="private")).status == 200
-    assert (await server.ask("PUT", "/photos/a?acl=", x_amz_acl="private")).status == 501
-    assert (await post(server, signed({"acl": "private"}))).status == 501
+    assert (await server.ask("PUT", "/photos/a?acl=", x_amz_acl="private")).status == 400
+    assert (await post(server, signed({"acl": "private"}))).status == 400
     assert (await server.ask("GET", "/photos/a")).body == b"1" * 20_000
     assert (await post(server, signed({"acl": "public-read"}))).status == 204
-    assert (await server.ask("PUT", "/photos/a", b"from rclone", x_amz_acl="private")).status == 200
+    copied = await server.ask("PUT", "/photos/c", x_amz_copy_source="/private/b", x_amz_acl="private")
+    assert (copied.status, b"--s3-acl public-read" in copied.body, "c" in server.stored()) == (400, True, False)
+    assert (await server.ask("PUT", "/photos", x_amz_acl="private")).status == 200  # rclone, before each upload
+
+
+async def test_visitors_never_get_a_secret_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await website(tmp_path, monkeypatch)
+    certificate, key = b"-----BEGIN CERTIFICATE-----\n", b"-----BEGIN EC PRIVATE KEY-----\n"
+    names = (".env", "a/.git/config", ".git/index.html", "Prod.ENV", "prod.env.bak", "App.yaml", "a\\.env", "b.p12")
+    secret = dict.fromkeys((*names, ".well-known/.env"), b"1") | {
+        "id_ecdsa": key,
+        "both.pem": certificate * 500 + key,
+        "account.json": b'{"private_key": "-----BEGIN PRIVATE KEY-----"}',
+    }
+    public = {".well-known/security.txt": b"1", "ca.pem": certificate, "example.env": b"1", "howto.txt": b"See " + key}
+    for name, content in (secret | public).items():
+        assert (await node.server.ask("PUT", f"/photos/{quote(name)}", content)).status == 200
+    for name, content in (secret | public).items():
+        escaped = "".join(f"%{byte:02x}" for byte in name.encode())
+        for host, path in (
+            ("localhost", f"/photos/{quote(name)}"),
+            ("photos.localhost", f"/{escaped}"),
+            ("www.example.org", f"/{quote(name)}"),
+        ):
+            assert (await node.get(path, host)).status == (404 if name in secret else 200), (host, path)
+        assert (await node.server.ask("GET", f"/photos/{quote(name)}")).body == content
+    assert [(await node.get(path, "photos.localhost")).status for path in ("/.git", "/.git/")] == [404, 404]
+    assert await list_withheld(node.server.files, "photos") == (sorted(secret), True)
+
+
+@pytest.mark.autojump
+async def test_a_node_that_may_have_missed_a_revocation_serves_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = await website(tmp_path, monkeypatch)
+    ledger, node.leader.has_quorum = node.server.ledger, False
+    for ledger.voters, ledger.unapplied, status in (("abc", 0, 503), ("ab", 1, 503), ("b", 0, 503), ("ab", 0, 200)):
+        await trio.sleep(PURGE_DELAY_S)
+        assert (await node.get("/photos/a")).status == status
+        assert (await node.server.ask("GET", "/photos/a")).status == status
 
 
 def test_the_first_matching_cors_rule_decides() -> None:

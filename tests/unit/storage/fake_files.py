@@ -16,6 +16,7 @@ from consensus.ledger.ledger_facts import Context
 from consensus.ledger.watchers import LedgerChanged, Watchers
 from consensus.proposals.outcomes import Committed, committed
 from consensus.proposals.proposer import Decided
+from consensus.raft.messages import Configuration
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError
 from mesh.names import NodeId
 from storage.chunks.chunks import ChunkCipher
@@ -44,6 +45,9 @@ class FakeLedger:
         self.leader: str | None = "somebody"
         self.part: Any = self.index  # this node's copy, which a test may replace by one that is behind
         self.slot = 1
+        self.node_id, self.voters = "a", "ab"  # each letter is a node
+        self.unapplied = 0  # entries at the end of this node's log
+        self.group = self
         self.state: Any = SimpleNamespace(
             mesh=SimpleNamespace(epoch=1),
             directory=SimpleNamespace(groups={}),
@@ -64,6 +68,10 @@ class FakeLedger:
 
     def quorum(self) -> Any:
         return SimpleNamespace(has_leader=True, reached=(), needed=1)
+
+    def status(self) -> Any:
+        configuration = Configuration(frozenset(map(NodeId, self.voters)), frozenset(), frozenset())
+        return SimpleNamespace(configuration=configuration, applied=0, last_index=self.unapplied)
 
     def age(self) -> float:
         return 0.0

@@ -149,7 +149,6 @@ def test_a_malformed_authorization_header_is_refused(old: str, new: str, code: s
         ("GET", "get_object", {"Key": "a", "VersionId": "null", "ResponseContentDisposition": 'inline; a="ü +&"'}),
         ("PUT", "upload_part", {"Key": "a", "UploadId": "u", "PartNumber": 2}),
         ("POST", "create_multipart_upload", {"Key": "a"}),
-        ("GET", "list_objects_v2", {"Prefix": "a b"}),
         ("GET", "get_bucket_versioning", {}),
     ],
 )
@@ -167,6 +166,19 @@ def test_a_presigned_url_works_for_its_own_request_until_it_expires(
         f"{url}&X-Amz-Copy-Source=files/secret",
     ):
         assert outcome(head_of(method, changed)) == "SignatureDoesNotMatch"
+
+
+@pytest.mark.parametrize("operation", ["list_objects", "list_objects_v2", "list_object_versions"])
+def test_only_v4_presigns_a_listing(operation: str) -> None:
+    assert outcome(head_of("GET", presigned("s3", operation, Prefix="a b"))) == "AccessDenied"
+    url = presigned("s3v4", operation, Prefix="a b")
+    assert outcome(head_of("GET", url)) == KEY.access_key_id
+    assert outcome(head_of("GET", url.replace("prefix=a", "prefix="))) == "SignatureDoesNotMatch"
+
+
+def test_a_v2_url_must_expire_within_a_week() -> None:
+    assert outcome(head_of("GET", presigned("s3", expires_s=EXPIRES_MAX_S, Key="a"))) == KEY.access_key_id
+    assert outcome(head_of("GET", presigned("s3", expires_s=EXPIRES_MAX_S + 3600, Key="a"))) == "AccessDenied"
 
 
 def test_a_v4_url_lasts_at_most_a_week_from_its_date() -> None:

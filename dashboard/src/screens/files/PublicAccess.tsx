@@ -13,9 +13,15 @@ import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { Checkbox, Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { formatDuration, formatNumber } from "@/lib/format";
-import type { BucketCdn, PublicBucket } from "@sdk/schema";
+import type { BucketCdn, PublicBucket, WithheldObjects } from "@sdk/schema";
 
 const REFRESH_MS = 10_000;
+const WITHHELD_SHOWN_MAX = 20;
+
+function withheldText({ keys, is_complete }: WithheldObjects): string {
+  const more = keys.length > WITHHELD_SHOWN_MAX || !is_complete ? " and more" : "";
+  return `Visitors do not get files that may hold secrets: ${keys.slice(0, WITHHELD_SHOWN_MAX).join(", ")}${more}`;
+}
 
 export function PublicBadge({ settings }: { settings: PublicBucket | undefined }) {
   return settings && <Badge tone="warning">{settings.website ? "Public website" : "Public"}</Badge>;
@@ -26,11 +32,15 @@ export function PublicCard({ settings }: { settings: PublicBucket }) {
   const { name: bucket, url, website_urls, cdn_urls, cache_s, warnings } = settings;
   const load = (signal: AbortSignal) => call(api.GET("/v1/cdn/{bucket}", { params: { path: { bucket } }, signal }));
   const cdn = useQuery(cdn_urls.length > 0 ? bucket : null, load, { refreshMs: REFRESH_MS });
+  const withheld = useQuery(bucket, (signal) =>
+    call(api.GET("/v1/public/{bucket}/withheld", { params: { path: { bucket } }, signal })),
+  );
   const links = (urls: string[]) => urls.map((each) => <ExternalLink key={each} href={each} className="block" />);
   const facts: [string, ReactNode][] = [["Cache", cache_s ? `${formatDuration(cache_s)} in a CDN` : "Off"]];
   if (website_urls.length > 0) facts.unshift(["Website", links(website_urls)]);
   if (cdn_urls.length > 0) facts.push(["CDN", links(cdn_urls)]);
   if (cdn.data) facts.push(["Purges", <Purges key="purges" cdn={cdn.data} />]);
+  if (withheld.data?.keys.length) facts.push(["Withheld", withheldText(withheld.data)]);
   return (
     <Card>
       <CardHeader title="Public access" description="Anyone can read a file at this URL, followed by the file's path.">
@@ -46,6 +56,7 @@ export function PublicCard({ settings }: { settings: PublicBucket }) {
         ))}
         <Facts items={facts} />
         <ProblemAlert error={cdn.error} onRetry={cdn.reload} />
+        <ProblemAlert error={withheld.error} onRetry={withheld.reload} />
       </CardContent>
     </Card>
   );
@@ -98,7 +109,7 @@ export function PublicDialog({ bucket, settings, onChanged, onClose }: PublicDia
     >
       <Checkbox
         label="Public"
-        hint="Anyone who can reach a node's S3 port can read every file in this bucket."
+        hint="Anyone who can reach a node's S3 port can read its files, except hidden files and private keys."
         checked={isPublic}
         onChange={(event) => setPublic(event.target.checked)}
       />

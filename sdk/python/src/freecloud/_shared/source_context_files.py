@@ -29,7 +29,8 @@ from freecloud._shared.images_building_context import (
 )
 from freecloud._shared.images_building_patterns import Patterns, source_patterns
 from freecloud._shared.images_building_stages import plan_build
-from freecloud._shared.source_source_files import ENTRIES_MAX, follow_links, is_env_file
+from freecloud._shared.secret_files import is_env_file
+from freecloud._shared.source_source_files import ENTRIES_MAX, follow_links
 from freecloud.errors import UsageError
 
 STORED_AS_SECRETS = "its values are stored as secrets"

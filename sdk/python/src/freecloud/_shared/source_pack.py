@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import IO
 
 from freecloud._shared.base_reporting import Warn
-from freecloud._shared.source_source_files import TOO_MUCH, is_env_file, select
+from freecloud._shared.secret_files import is_env_file
+from freecloud._shared.source_source_files import TOO_MUCH, select
 from freecloud.errors import UsageError
 
 BYTES_MAX = 1024 * 1024 * 1024

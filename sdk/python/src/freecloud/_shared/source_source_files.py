@@ -18,6 +18,7 @@ from typing import NamedTuple
 from freecloud._shared.git_ignores import DEPLOY_IGNORE, GITIGNORE, Ignores
 from freecloud._shared.git_patterns import parse_rules
 from freecloud._shared.git_repository import expanded, repository_around
+from freecloud._shared.secret_files import is_env_file
 from freecloud._shared.source_missing_content import check_content
 from freecloud.errors import UsageError
 
@@ -33,8 +34,6 @@ VENV_MARK = "pyvenv.cfg"
 VENV_PARTS = (VENV_MARK, "bin", "include", "lib", "lib64", "Include", "Lib", "Scripts")
 """The entries that `python -m venv .` adds to a project's own folder."""
 
-ENV_FILE = re.compile(r"\.env(rc|[._-].*)?|.*\.env", re.IGNORECASE | re.DOTALL)
-ENV_TEMPLATE = re.compile(r"(^|[._-])(example|sample|template|tmpl|tpl|dist)(\.env)?$", re.IGNORECASE)
 KEY_FILE = re.compile(r"id_(rsa|dsa|ecdsa|ed25519)|.*\.(pem|key|p12|pfx|jks|keystore)", re.IGNORECASE | re.DOTALL)
 TOO_MUCH = "add the files that the app does not need to .gitignore, or to .freecloudignore if git tracks them"
 REPLACE_LINK = "replace the link with a copy, or add it to .gitignore"
@@ -83,11 +82,6 @@ def select(source: Path, project: Path) -> Selection:
         more = f" and {len(notable) - 1} more" if len(notable) > 1 else ""
         walk.warnings.append(f"ignore rules leave {notable[0]}{more} out of the deploy")
     return Selection(files, walk.warnings, walk.empty_folders)
-
-
-def is_env_file(name: str) -> bool:
-    """Return whether a file of this name usually holds secrets."""
-    return ENV_FILE.fullmatch(name) is not None and ENV_TEMPLATE.search(name) is None
 
 
 def follow_links(path: Path, source: Path, project: Path) -> Path:

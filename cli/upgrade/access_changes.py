@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from cli.upgrade.database_changes import database_changes
 from cli.upgrade.machines import Machine
 from cli.upgrade.source import Source
 from daemon.base.escaping import one_line
@@ -29,10 +30,19 @@ def access_changes(machines: Sequence[Machine], source: Source) -> list[str]:
     def get(path: str) -> Any:
         return pending[0].call("get", path=path)["answer"]
 
+    def query(sql: str) -> Any:
+        return pending[0].call("select", sql=sql)["rows"]
+
+    notices = []
     try:
-        return [one_line(notice) for notice in closed_apps(get)]
+        notices += closed_apps(get)
     except FailedError as error:  # an upgrade may be the cure for a node that does not answer
-        return [f"cannot tell which apps outside visitors will no longer reach: {error}"]
+        notices.append(f"cannot tell which apps outside visitors will no longer reach: {error}")
+    try:
+        notices += database_changes(get, query, pending[0].level)
+    except FailedError as error:
+        notices.append(f"cannot tell which logins keep full access to a database: {error}")
+    return [one_line(notice) for notice in notices]
 
 
 def closed_apps(get: Get) -> list[str]:

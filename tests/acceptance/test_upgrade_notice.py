@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from bench.meshes import scratch
+from cli.ssh.remote.daemons import Daemon as RemoteDaemon
 from cli.upgrade.access_changes import closed_apps
+from cli.upgrade.database_changes import database_changes
 from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.engine import engine_in
 from tests.e2e.front import deploy_app
 from tests.e2e.ports import deploy_echo
 from tests.old_versions import LAST_RELEASE, NoHistory, unpack
@@ -48,3 +52,23 @@ def test_it_names_the_apps_and_ports_that_close_unless_the_owner_has_chosen(node
     assert node.run("down", "--now").status == 0
     assert node.up("--expose", "all").status == 0
     wait_until("no app closes", lambda: closed(node) == [])
+
+
+def test_it_names_the_roles_whose_connect_becomes_all(node: Daemon, tmp_path: Path) -> None:
+    def query(sql: str) -> object:
+        return RemoteDaemon(node.home).get("/v1/db/query", request={"sql": sql, "read_only": True})["rows"]
+
+    def get_as_if_public(path: str) -> object:
+        answer = node.client.get(path)
+        for each in answer.get("instances", ()):
+            each["host"] = "db.example.com"
+        return answer
+
+    assert database_changes(node.client.get, query, 30) == []
+    with engine_in(tmp_path) as engine:
+        assert node.run("db", "attach", "shop", "--database", stdin=engine.create("shop")).status == 0
+    grants = "CREATE ROLE ada LOGIN; GRANT CONNECT ON DATABASE shop, freecloud TO ada"
+    assert node.run("db", "query", grants).status == 0
+    (role,) = database_changes(node.client.get, query, 30)
+    assert role.startswith("the role ada can change and drop the tables of shop, so its CONNECT becomes ALL")
+    assert "db attach shop --database --replace" in database_changes(get_as_if_public, query, 30)[1]

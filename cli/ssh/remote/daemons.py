@@ -59,8 +59,8 @@ class Daemon:
                 return words_of(pid, "cmdline")[0]
         return ""
 
-    def get(self, path: str, limit_s: float = ASK_S) -> Any:
-        """Ask its API. This needs none of the installed code, which may be broken."""
+    def get(self, path: str, limit_s: float = ASK_S, *, request: object = None) -> Any:
+        """Ask its API, by POST if there is a request. This needs none of the installed code, which may be broken."""
         connection = http.client.HTTPConnection("localhost", timeout=limit_s)
         try:
             folder = os.open(self.home / "run", os.O_PATH)  # the full path may be too long for a socket address
@@ -70,7 +70,11 @@ class Daemon:
                 connection.sock.connect(f"/proc/self/fd/{folder}/daemon.sock")
             finally:
                 os.close(folder)
-            connection.request("GET", path)
+            if request is None:
+                connection.request("GET", path)
+            else:
+                headers = dict.fromkeys(("Content-Type", "Accept"), "application/json")
+                connection.request("POST", path, json.dumps(request), headers)
             response = connection.getresponse()
             body = response.read(ANSWER_BYTES_MAX)
             if response.status != 200:

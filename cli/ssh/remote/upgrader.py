@@ -102,6 +102,10 @@ class Upgrader(Agent):
     def get(self, path: str) -> Answer:
         return {"answer": self._switch.daemon.get(path)}
 
+    def select(self, sql: str) -> Answer:
+        """Run one statement in a read-only transaction."""
+        return {"rows": self._switch.daemon.get("/v1/db/query", request={"sql": sql, "read_only": True})["rows"]}
+
     def links(self) -> Answer:
         """List the mesh's links. A version without hosted nodes has no such route, and relays through none."""
         daemon = self._switch.daemon

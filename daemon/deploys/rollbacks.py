@@ -21,6 +21,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.processes.rollbacks import main_release_for, rollback_warnings
 from daemon.deploys.processes.unfinished import Unfinished, write_unfinished
 from daemon.deploys.steps.app_limits import check_return_to
+from daemon.deploys.steps.data_scope import check_data_scope
 from daemon.deploys.steps.images import check_rollback
 from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.secrets import app_secrets_of
@@ -62,6 +63,7 @@ async def roll_back_app(services: AppComponents, principal: Principal, request: 
     planned = services.scheduler.check_rollback(name, request.to)
     if principal.apps:
         await check_return_to(services, principal, planned.release, planned.manifest)
+    await check_data_scope(services, principal, planned.manifest)
     if planned.manifest.container is not None:
         await check_rollback(services, planned.release)
     check_sharing(current_view(services), planned.manifest)

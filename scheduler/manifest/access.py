@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from ipaddress import ip_network
+from typing import Literal, NamedTuple
 
 from mesh.port_keys import show_port
 from scheduler.manifest.app_secrets import APP_SECRETS
@@ -13,37 +14,67 @@ from scheduler.manifest.published import LOOPBACK_HOST, host_of, published
 POSTGRES_DATABASE = "a database on the managed PostgreSQL server"
 
 
+class Reach(NamedTuple):
+    """A way from an app to data that may not be its own."""
+
+    kind: Literal["app", "database", "bucket", "folder", "network"]
+    name: str
+    text: str  # as in `access_of`
+
+
 def access_of(manifest: Manifest) -> set[str]:
     """Describe each thing that the app can reach, and each way to reach it. Equal texts stand for equal rights."""
-    network, switches = (
-        manifest.network,
-        {
-            POSTGRES_DATABASE: manifest.wants_postgres,
-            "scratch databases": bool(manifest.scratch_databases),
-            "a URL": manifest.kind is AppKind.WEB or manifest.listening.is_kind_auto,
-            "a port for other apps": manifest.kind is not AppKind.WORKER or manifest.listening.is_kind_auto,
-            "`public: true`": manifest.public,
-            f"`http.password: {manifest.guard.password}`": bool(manifest.guard.password),
-            "`untrusted: true`": manifest.untrusted,
-            "`untrusted: hosted`": manifest.hosted,
-        },
-    )
-    # With an engine, the app's password does not lead to its own database.
-    secrets = [name for name in manifest.secrets if not (manifest.engine and name == DATABASE + manifest.name)]
+    switches = {
+        POSTGRES_DATABASE: manifest.wants_postgres,
+        "scratch databases": bool(manifest.scratch_databases),
+        "a URL": manifest.kind is AppKind.WEB or manifest.listening.is_kind_auto,
+        "a port for other apps": manifest.kind is not AppKind.WORKER or manifest.listening.is_kind_auto,
+        "`public: true`": manifest.public,
+        f"`http.password: {manifest.guard.password}`": bool(manifest.guard.password),
+        "`untrusted: true`": manifest.untrusted,
+        "`untrusted: hosted`": manifest.hosted,
+    }
+    records = (f"{APP_SECRETS}{manifest.name}:", DIRECT, ENGINE, DATABASE, f"{BUCKET_KEY}{manifest.name}:")
+    secrets = [
+        name for name in manifest.secrets if name != APP_SECRETS + manifest.name and not name.startswith(records)
+    ]
     return {
         *(text for text, is_on in switches.items() if is_on),
-        *filter(None, (_describe_secret(name, manifest.name) for name in secrets)),
+        *(f"the secret {name}" for name in secrets),
+        *(each.text for each in data_reach(manifest)),
         *(f"the extension {name}" for name in manifest.extensions),
         *(f"the volume {volume.name}" for volume in manifest.volumes),
-        *(f"the folder {each.source} of {manifest.node}" for each in manifest.folders),
-        *(f"write access to {each.source} of {manifest.node}" for each in manifest.folders if not each.read_only),
-        *(f"the service {app}" for _, app in network.uses),
         *(f"the process {name}" for name, _ in manifest.processes),
-        *(f"the password of {app}" for _, app in manifest.servers),
         *_port_access(manifest),
         *map(domain_access, manifest.domains),
         *_container_access(manifest),
     }
+
+
+def data_reach(manifest: Manifest) -> Iterator[Reach]:
+    """Yield the part of an app's access that can lead to the data of others."""
+    if engine := manifest.engine:  # the app's password then does not lead to its own database
+        yield Reach("database", engine, f"the database {engine}")
+        if manifest.is_direct:
+            yield Reach("database", engine, f"`direct: true` for the database {engine}")
+    elif owner := manifest.database_app:
+        yield Reach("app", owner, f"the database of {owner}")
+    if manifest.bucket:
+        yield Reach("bucket", manifest.bucket, f"the bucket {manifest.bucket}")
+    for folder in manifest.folders:
+        yield Reach("folder", folder.source, f"the folder {folder.source} of {manifest.node}")
+        if not folder.read_only:
+            yield Reach("folder", folder.source, f"write access to {folder.source} of {manifest.node}")
+    yield from (Reach("app", app, f"the service {app}") for _, app in manifest.network.uses)
+    yield from (Reach("app", app, f"the password of {app}") for _, app in manifest.servers)
+    if (container := manifest.container) is None:
+        return
+    yield from (Reach("network", name, f"a place on the network {name}") for name, _ in container.networks)
+    for mount in container.mounts:
+        if mount.app != manifest.name:
+            yield Reach("app", mount.app, f"the volume {mount.volume} of {mount.app}")
+            if not mount.read_only:
+                yield Reach("app", mount.app, f"write access to the volume {mount.volume} of {mount.app}")
 
 
 def loosened(before: Manifest, after: Manifest) -> set[str]:
@@ -77,20 +108,6 @@ def domain_access(name: str) -> str:
     return f"the domain {name}"
 
 
-def _describe_secret(name: str, app: str) -> str:
-    """Return "" for the records of the app's own variables."""
-    if name == APP_SECRETS + app or name.startswith(f"{APP_SECRETS}{app}:"):
-        return ""
-    kinds = {
-        DIRECT: "`direct: true` for the database",
-        ENGINE: "the database",
-        DATABASE: "the database of",
-        f"{BUCKET_KEY}{app}:": "the bucket",
-    }
-    prefix = next((prefix for prefix in kinds if name.startswith(prefix)), "")
-    return f"{kinds.get(prefix, 'the secret')} {name.removeprefix(prefix)}"
-
-
 def _port_access(manifest: Manifest) -> Iterator[str]:
     for key in published(manifest):
         yield f"the port {show_port(key)}"
@@ -104,10 +121,4 @@ def _container_access(manifest: Manifest) -> Iterator[str]:
     if container.project:
         yield f"a place in the compose project {container.project}"
     for network, aliases in container.networks:
-        yield f"a place on the network {network}"
         yield from (f"the name {alias} on the network {network}" for alias in aliases)
-    for mount in container.mounts:
-        if mount.app != manifest.name:
-            yield f"the volume {mount.volume} of {mount.app}"
-            if not mount.read_only:
-                yield f"write access to the volume {mount.volume} of {mount.app}"

@@ -384,3 +384,9 @@ def test_a_project_that_needs_redis_gets_a_valkey_on_request(shop):
         run(node, "apps", "remove", "shop")
         assert "deleted the server shop-redis" in run(node, "apps", "purge", "shop", "--yes")
         assert (names(node), node.client.get("/v1/volumes")["volumes"]) == ([], [])
+
+        token = node.run("auth", "tokens", "create", "ci", "--scope", "deploy").out.strip()
+        remote = {"FREECLOUD_TOKEN": token, "FREECLOUD_NODE": f"http://{node.addresses['http']}"}
+        assert (own := freecloud("deploy", shop, "--redis", extra=remote)).status == 0, own.err
+        write(shop, {"app.yaml": f"name: thief\ncommand: {WEB}\nredis: shop-redis\n"})
+        assert "shop-redis requires the scope 'data'" in freecloud("deploy", shop, extra=remote).err

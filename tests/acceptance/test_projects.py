@@ -20,7 +20,7 @@ import pytest
 
 from mesh.errors import FreecloudError, UsageError
 from tests.e2e import images, registry
-from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_environment, wait_until
+from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_environment, freecloud, wait_until
 from tests.e2e.removed_apps import purge_removed
 from tests.tools.schema_check import misfits_printed
 
@@ -481,3 +481,27 @@ def test_the_processes_of_a_container_run_its_image_and_share_its_secrets(node: 
     main, worker = (node.client.get(f"/v1/apps/{app}") for app in ("pair", "pair-worker"))
     assert (worker["container"]["images"], worker["warnings"]) == (main["container"]["images"], [])
     assert node.run("apps", "remove", "pair").status == 0
+
+
+def test_a_deploy_token_reaches_only_the_data_of_the_project_that_it_deploys(node: Daemon, tmp_path: Path) -> None:
+    token = node.run("auth", "tokens", "create", "ci", "--scope", "deploy").out.strip()
+    remote = {"FREECLOUD_TOKEN": token, "FREECLOUD_NODE": f"http://{node.addresses['http']}"}
+    text = f"""
+    services:
+      db:
+        image: box:1
+        command: [sh, -c, "{SERVE}"]
+        volumes: [./data:/data]
+        networks: [default, inner]
+    networks: {{inner: {{name: inner}}}}
+    """
+    own = write(tmp_path / "own", {"compose.yaml": text, "data/rows": "kept"})
+    words = ("deploy", str(own), "--compose", "--import-folder", "data")
+    for _ in range(2):
+        succeeded(freecloud(*words, extra=remote))
+    copy = freecloud(*words, "--name", "copy", extra=remote)
+    assert "a place on the network inner requires the scope 'data'" in copy.err
+    thief = write(tmp_path / "thief", {"app.yaml": "name: thief\nimage: box:1\nproject: own\n"})
+    assert "a place in the project own requires" in freecloud("deploy", str(thief), extra=remote).err
+    succeeded(node.run("projects", "rm", "own"))
+    assert "giving own-db the volume own-db/" in freecloud(*words, extra=remote).err

@@ -218,10 +218,15 @@ def test_a_token_gains_no_access_through_a_key_or_an_app(mesh: Cluster) -> None:
 
     with pytest.raises(RefusedError, match="requires the scope 'admin'"):
         holder("data", "deploy").post("/v1/s3/keys", {})
+    succeeds(first.run("storage", "mb", "private"))
     request = {"manifest": "name: reader\ncommand: sleep 60\nbucket: private\n"}
     with pytest.raises(RefusedError, match="requires the scope 'data'"):
         holder("deploy").post("/v1/apps", request | {"bundle": "0" * 64})
-    assert holder("deploy", "data").post("/v1/apps/plan", request)["steps"][0]["text"] == "the bucket private"
+    assert (
+        holder("deploy", "data")
+        .post("/v1/apps/plan", request)["steps"][0]["text"]
+        .endswith("key for the bucket private")
+    )
 
 
 @pytest.mark.nightly
@@ -230,7 +235,8 @@ def test_a_deploy_token_redeploys_an_app_only_with_the_bucket_that_it_has(mesh: 
     remote = {"FREECLOUD_NODE": f"http://{first.addresses['http']}", "FREECLOUD_TOKEN": token_for(first, "deploy")}
     succeeds(first.run("deploy", "--manifest", write_app(tmp_path, "wiki", bucket="wiki")))
     succeeds(freecloud("deploy", "--manifest", write_app(tmp_path, "wiki", bucket="wiki"), extra=remote))
-    refused = freecloud("deploy", "--manifest", write_app(tmp_path, "wiki", bucket="photos"), extra=remote)
+    succeeds(first.run("storage", "mb", "theirs"))
+    refused = freecloud("deploy", "--manifest", write_app(tmp_path, "wiki", bucket="theirs"), extra=remote)
     assert (refused.status, "requires the scope 'data'" in refused.err) == (4, True), refused
     first.client.delete("/v1/apps/wiki")
 

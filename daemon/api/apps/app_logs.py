@@ -39,7 +39,15 @@ async def app_logs(call: Call) -> Lines[LogLineDocument]:
             why="only a deployed app's logs can be followed",
             hint="see `freecloud apps list`",
         )
-    return Lines(lambda emit: stream_logs(call.services, request, emit))
+    return Lines(lambda emit: stream_logs(call.services, request, emit, since_ms=visible_since_ms(call, name)))
+
+
+def visible_since_ms(call: Call, name: str) -> int:
+    """Return the time of the oldest line that the caller may see. An app token sees none of an earlier app's."""
+    if not call.principal.apps:
+        return 0
+    releases = call.services.ledger.state.releases.values()
+    return min((each.created_ms for each in releases if each.app == name), default=wall_ms())
 
 
 def check_log_names(name: str, replica_id: str) -> None:
@@ -50,7 +58,9 @@ def check_log_names(name: str, replica_id: str) -> None:
         raise MissingError(f"{name} has no replica {replica_id!r}", hint=f"see `freecloud apps show {name}`")
 
 
-async def stream_logs(services: Services, request: LogsRequest, emit: Emit[LogLineDocument]) -> None:
+async def stream_logs(
+    services: Services, request: LogsRequest, emit: Emit[LogLineDocument], *, since_ms: int = 0
+) -> None:
     deadline = math.inf if request.follow else deadline_in(LOG_LINES_S)
     names = {member.node_id: member.name for member in services.ledger.state.members.values()}
     state = services.ledger.state
@@ -72,6 +82,8 @@ async def stream_logs(services: Services, request: LogsRequest, emit: Emit[LogLi
                 at = when(wall_ms())
                 await emit({"at": at, "node": node, "replica": None, "stream": "freecloud", "text": text})
             for line in piece.lines.lines if piece.lines else ():
+                if line.at_ms < since_ms:
+                    continue
                 found = True
                 replica_id = piece.lines.replica_id if piece.lines else None
                 at, text = when(line.at_ms), shown_text(line.stream, line.text)

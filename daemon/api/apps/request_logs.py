@@ -9,7 +9,7 @@ from urllib.parse import quote_from_bytes
 
 import trio
 
-from daemon.api.apps.app_logs import check_log_names, line_count
+from daemon.api.apps.app_logs import check_log_names, line_count, visible_since_ms
 from daemon.api.apps.ingress_peers import ask_ingresses
 from daemon.api.operations import Call
 from daemon.api.services import Services
@@ -34,10 +34,11 @@ async def app_requests(call: Call) -> Lines[RequestLine]:
     wanted, follow = ReadLog(name, replica_id, line_count(call.query("lines", "100")), 0, 0), call.is_set("follow")
     if name not in call.services.ledger.state.apps:
         raise MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
-    return Lines(lambda emit: _stream(call.services, wanted, emit, follow=follow))
+    since_ms = visible_since_ms(call, name)
+    return Lines(lambda emit: _stream(call.services, wanted, emit, follow=follow, since_ms=since_ms))
 
 
-async def _stream(services: Services, wanted: ReadLog, emit: Emit[RequestLine], *, follow: bool) -> None:
+async def _stream(services: Services, wanted: ReadLog, emit: Emit[RequestLine], *, follow: bool, since_ms: int) -> None:
     """Emit the last `wanted.lines` requests of all nodes together, and then the new ones if `follow` is set."""
     cursors: dict[str, ReadLog] = {}
     warned: set[str] = set()
@@ -50,7 +51,7 @@ async def _stream(services: Services, wanted: ReadLog, emit: Emit[RequestLine], 
         for node in sorted(warnings.keys() - warned):
             await emit({"node": node, "warning": warnings[node]})
         warned = set(warnings)
-        entries = [(node, entry) for node, page in pages.items() for entry in page.entries]
+        entries = [(node, entry) for node, page in pages.items() for entry in page.entries if entry.at_ms >= since_ms]
         for node, entry in sorted(entries, key=lambda each: each[1].at_ms)[-lines_max:]:
             await emit({"node": node, "request": _document(entry)})
         if not follow:

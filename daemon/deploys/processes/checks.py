@@ -14,6 +14,7 @@ from daemon.deploys.caller import Caller
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import as_successor, predecessor_of
 from daemon.deploys.steps.checks import check_draft
+from daemon.deploys.steps.data_scope import check_data_scope
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.documents.apps import Step
 from daemon.web.auth import Principal, granted
@@ -59,6 +60,7 @@ async def check_processes(services: AppComponents, principal: Principal, draft: 
             continue
         edits = draft.joining.edits if draft.joining is not None and draft.joining.app == app else {}
         checked.drafts[app] = process = await checked_draft(services, main, app, file, edits)
+        await check_data_scope(services, principal, process.manifest, main=main)
         checked.detached.extend(detached_data(state, process))
         if app not in state.apps:
             checked.new.append(app)

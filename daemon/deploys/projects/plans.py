@@ -90,7 +90,7 @@ async def check_project(
     notes = [*filter(None, [translation.ignored_note]), *translation.notices, *_file_notes(request, translation)]
     for service, draft in drafts.items():
         try:
-            await check_draft(services, principal, draft)
+            await check_draft(services, principal, draft, is_compose=True)
             services.scheduler.check(_without_promised(draft.manifest, moving, apps))
             app_secrets_of(services).would_change(draft.manifest.name, apps[service].secrets, 0)
         except FreecloudError as error:

@@ -228,6 +228,8 @@ async def release_service(
     digests = [image.digest for image in container.images]
     deployment = Deployment(AppYaml(prepared.text), prepared.bundle, digests, origin=Origin(accepted_at=accepted_at))
     deployment = replace(deployment, front_page=prepared.front_page, has_snapshot=prepared.has_snapshot)
+    # `check_project` has checked the access of all services, before the imports created volumes under their names.
+    caller = replace(caller, principal=replace(caller.principal, scopes=caller.principal.scopes | {"data"}))
     draft = await draft_deployment(services, caller, deployment)
     deadline = change_deadline(services)
     await app_secrets_of(services).stage_compose(planned.app, planned.secrets, deadline=deadline)

@@ -36,15 +36,22 @@ NAMED_MAX = 5
 def check_access(services: AppComponents, principal: Principal, manifest: Manifest) -> None:
     """Refuse a release of another app, or one with access or exposure that the app has not been given."""
     require_own_app(principal, manifest.name)
-    state, name = services.ledger.state, manifest.name
+    name = manifest.name
     granting = [decode_manifest(each.manifest) for each in _granting(services, name)]
-    given = set.intersection(*map(access_of, granting))
+    added = access_of(manifest) - given_access(services, name)
+    _refuse(principal, name, added.union(*(loosened(each, manifest) for each in granting)))
+
+
+def given_access(services: AppComponents, name: str) -> set[str]:
+    """Return what an existing app has been given, in the words of `access_of`."""
+    state = services.ledger.state
+    given = set.intersection(*(access_of(decode_manifest(each.manifest)) for each in _granting(services, name)))
     given |= {
         domain_access(each.name) for each in state.domains.records.values() if each.app == name and each.by_command
     }
     if state.postgres.database_of(name) is not None:  # `db move` gives it one without a release
         given.add(POSTGRES_DATABASE)
-    _refuse(principal, name, (access_of(manifest) - given).union(*(loosened(each, manifest) for each in granting)))
+    return given
 
 
 async def check_images(
@@ -128,9 +135,13 @@ def _base_images(source: Path, file: Dockerfile) -> set[str]:
     return references
 
 
+def some_of(added: Collection[str]) -> str:
+    more = f" and {len(added) - NAMED_MAX} more" if len(added) > NAMED_MAX else ""
+    return ", ".join(sorted(added)[:NAMED_MAX]) + more
+
+
 def _refuse(principal: Principal, app: str, added: Collection[str]) -> None:
     if added:
-        more = f" and {len(added) - NAMED_MAX} more" if len(added) > NAMED_MAX else ""
-        why = f"the release would give {app} {', '.join(sorted(added)[:NAMED_MAX])}{more}"
-        hint = "deploy this version once as the owner, or with a token that has the scope deploy"
+        why = f"the release would give {app} {some_of(added)}"
+        hint = "deploy this version once as the owner, or with a token that has the scopes deploy and data"
         raise RefusedError(f"permission denied for {principal.name}", why=why, hint=hint, code="scope.app")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
 
 
-async def check_draft(services: AppComponents, principal: Principal, draft: Draft) -> None:
+async def check_draft(services: AppComponents, principal: Principal, draft: Draft, *, is_compose: bool = False) -> None:
     """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
     from scheduler.shared_data import check_shared_data
 
@@ -26,6 +26,10 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
         from daemon.deploys.steps.app_limits import check_access
 
         check_access(services, principal, draft.manifest)
+    elif "data" not in principal.scopes:
+        from daemon.deploys.steps.data_scope import check_data_scope
+
+        await check_data_scope(services, principal, draft.manifest, is_compose=is_compose)
     _check_stays_process(services, draft.manifest)
     try:
         await check_domains(services, draft.manifest, draft.text)
@@ -52,7 +56,7 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
     if draft.manifest.bucket:
         from daemon.files.s3.apps import check_bucket
 
-        await check_bucket(services, services.scheduler, principal, draft.manifest)
+        await check_bucket(services, services.scheduler, draft.manifest)
     check_shared_data(services.ledger.state, draft.manifest)
 
 

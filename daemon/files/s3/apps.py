@@ -6,36 +6,18 @@ from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import Step
 from daemon.files.s3.keys import KeyStore, new_key
-from daemon.files.s3.management import ensure_bucket, has_bucket, is_in_a_release
+from daemon.files.s3.management import ensure_bucket, has_bucket
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.web.auth import Principal
-from mesh.errors import ConflictError, FailedError, FreecloudError, RefusedError
+from mesh.errors import ConflictError, FailedError, FreecloudError
 from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest, bucket_secret
 from scheduler.service import Scheduler
 from storage.objects.service import Files
 
 
-async def check_bucket(core: NodeCore, scheduler: Scheduler, principal: Principal, manifest: Manifest) -> None:
-    """Check that the mesh supports `bucket:`, and that the caller may give the app this bucket.
-
-    Whoever deploys an app can read its bucket through it. The first deploy with a bucket therefore needs the scope
-    `data`, and later ones need only `deploy`.
-    """
-    await core.ledger.read_barrier(deadline=change_deadline(core))
-    state = core.ledger.state
-    if "data" not in principal.scopes and not is_in_a_release(state, manifest.name, _record_name(manifest)):
-        raise RefusedError(
-            f"permission denied for {principal.name}",
-            why=f"giving {manifest.name} the bucket {manifest.bucket} requires the scope 'data'",
-            hint="deploy it once as the node's owner, or with a token that has the scopes deploy and data",
-            code="scope",
-        )
-    _check_own_secrets(core, scheduler, manifest)
-
-
-def _check_own_secrets(core: NodeCore, scheduler: Scheduler, manifest: Manifest) -> None:
+async def check_bucket(core: NodeCore, scheduler: Scheduler, manifest: Manifest) -> None:
     """Refuse to move an app from the S3 service that its own secrets name to a bucket without its files."""
+    await core.ledger.read_barrier(deadline=change_deadline(core))
     name, ledger = manifest.name, core.ledger
     if name in ledger.state.apps and scheduler.manifest_of(name).bucket:
         return

@@ -29,7 +29,7 @@ from mesh.job import Jobs
 pytestmark = pytest.mark.autojump
 
 JOB_ID = "ab" * 6
-WEB, SHOP = (Principal(f"token {app!r}", granted(("deploy",)), f"id-{app}", app) for app in ("web", "shop"))
+WEB, SHOP = (Principal(f"token {app!r}", granted(("deploy",)), f"id-{app}", (app,)) for app in ("web", "shop"))
 
 
 class Mesh:

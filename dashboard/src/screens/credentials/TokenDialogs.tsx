@@ -22,7 +22,7 @@ type Scope = Token["scopes"][number];
 export const SCOPES: [Scope, string][] = [
   ["read", "View nodes, apps, logs, metrics and events."],
   ["deploy", "Deploy, scale and remove apps; set secrets and domains. Includes read."],
-  ["data", "Read and change all files and databases. Includes read."],
+  ["data", "Read and change all files and databases, and give them to apps. Includes read."],
   ["admin", "Do everything, including managing nodes, users and tokens."],
 ];
 const LIFETIMES: Lifetime[] = ["1h", "1d", "7d", "30d", "90d", "365d"];

@@ -19,6 +19,7 @@ RequestEnd = Literal[
     "refused",
     "denied",
     "no-password",
+    "withheld",
     "cut",
 ]
 

@@ -197,7 +197,7 @@ FEATURES = (
     Feature("app logs", app_logs.OPERATIONS),
     Feature("packages", app_packages.OPERATIONS, backup="daemon.backup.rules.packages"),
     Feature("commands in replicas", app_exec.OPERATIONS),
-    Feature("the ingress", ingress.OPERATIONS),
+    Feature("the ingress", ingress.OPERATIONS, extend_status=ingress.add_debug_pages),
     Feature("the front", extend_status=lambda s, status: s.front.add_status(status) if s.front else None),
     Feature(
         "domains",  # its task starts with the ingress, which needs the certificates

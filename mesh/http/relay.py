@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from enum import Enum
 from functools import partial
+from typing import Protocol
 
 import trio
 
@@ -28,7 +29,7 @@ from mesh.http.forwarding import (
 )
 from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
-from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Signal
+from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseFields, ResponseHead, Signal
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import encode_lines
 from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
@@ -48,6 +49,10 @@ GATHER_S = 0.5
 Many servers write headers and body separately. If the upstream dies in between, the request can be retried only if the
 client has seen nothing.
 """
+
+SCREEN_BYTES_MAX = 2 << 20
+SCREEN_S = 3.0
+"""How much of a response that has a `Screen` is held back, and for how long. The rest is checked as it passes."""
 
 CLOSE_S = 2.0
 
@@ -76,6 +81,7 @@ class RelayStatus(Enum):
     TIMED_OUT = "timed-out"  # nothing came back within `response_s`
     BAD_RESPONSE = "bad-answer"  # the response was invalid; none of it was forwarded
     BROKEN = "broken"  # the response started but did not finish; the client sees it truncated
+    WITHHELD = "withheld"  # a `Screen` objected to the response; none of it was forwarded
 
 
 @dataclass(slots=True)
@@ -88,6 +94,22 @@ class Outcome:
     response_time_s: float = 0.0  # from the last write of the request to the response headers
     upgraded: bool = False
     detail: str = ""
+
+
+class Screen(Protocol):
+    """Checks the body of one response before the client gets it."""
+
+    withholds: bool
+    """Whether an objection keeps the response from the client. Otherwise it only keeps it out of shared caches."""
+
+    def objection(self, data: bytes) -> str:
+        """Check the next bytes of the body. Return why the response must not pass, or ""."""
+
+    def hold(self, size_bytes: int) -> bool:
+        """Note how much of the body is buffered now, and return whether there is room for that."""
+
+
+ScreenFor = Callable[[ResponseHead], Screen | None]
 
 
 class RequestBody:
@@ -200,6 +222,7 @@ async def relay(
     address: Address,
     limits: RelayLimits,
     on_response: Callable[[], None] = lambda: None,
+    screen_for: ScreenFor = lambda head: None,
 ) -> Outcome:
     """Send the exchange's request to the upstream and its response to the client.
 
@@ -208,12 +231,13 @@ async def relay(
 
     Args:
         on_response: Called once if a response begins.
+        screen_for: Returns the check for a response, if it needs one.
 
     Raises:
         HttpRefused: The client's request is invalid. The client's connection sends the error response.
         PeerGone: The client disconnected.
     """
-    relaying = _RelayAttempt(exchange, upstream, body, limits, on_response)
+    relaying = _RelayAttempt(exchange, upstream, body, limits, on_response, screen_for)
     upstream.reusable = False
     try:
         await relaying.run(address)
@@ -233,8 +257,10 @@ class _RelayAttempt:
         body: RequestBody,
         limits: RelayLimits,
         on_response: Callable[[], None],
+        screen_for: ScreenFor,
     ) -> None:
         self._on_response = on_response
+        self._screen_for = screen_for
         self._exchange = exchange
         self._upstream = upstream
         self._reader = upstream.reader
@@ -340,6 +366,9 @@ class _RelayAttempt:
             headers = replace(headers, lines=headers.lines + encode_lines([(b"set-cookie", cookie)]))
         if self._address.is_private:
             headers = private_fields(headers)
+        if (screen := self._screen_for(head)) is not None:
+            await self._forward_screened(head.status, headers, screen)
+            return
         first = self._next_body()
         if first is Signal.NEED_DATA:
             await exchange.start(head.status, headers)
@@ -352,6 +381,47 @@ class _RelayAttempt:
             self.outcome.bytes_sent = len(first)
             await exchange.start(head.status, headers, first)
         await self._stream_body()
+
+    async def _forward_screened(self, status: int, headers: ResponseFields, screen: Screen) -> None:
+        """Hold the start of the response back until the screen has checked it."""
+        held, failure = bytearray(), None
+        try:
+            try:
+                objection = await self._hold_body(held, screen)
+            except UpstreamFailed as error:
+                if error.result is RelayStatus.BAD_RESPONSE and not held:
+                    raise
+                objection, failure = "", error  # the client gets the status and the truncated body
+            if objection and screen.withholds:
+                raise UpstreamFailed(RelayStatus.WITHHELD, objection)
+            if objection:
+                headers = private_fields(headers)
+            self.outcome.bytes_sent = len(held)
+            if self._reader.complete:
+                await self._exchange.respond(status, headers, bytes(held))
+                return
+            await self._exchange.start(status, headers, bytes(held))
+        finally:
+            held.clear()
+            screen.hold(0)
+        if failure is not None:
+            raise failure
+        await self._stream_body(screen if screen.withholds else None)
+
+    async def _hold_body(self, held: bytearray, screen: Screen) -> str:
+        """Read the body into `held`, until its end, a limit or an objection. Return the objection, or ""."""
+        deadline, objection = trio.current_time() + SCREEN_S, screen.objection(b"")
+        while not objection and len(held) < SCREEN_BYTES_MAX and (data := self._next_body()) is not Signal.END:
+            if isinstance(data, bytes):
+                held += data
+                objection = screen.objection(data)
+                if not screen.hold(len(held)) and not objection:
+                    objection = "cannot check the error page: too many large ones are being sent"
+            elif (failure := await self._read(deadline)) is not None:
+                if failure.result is RelayStatus.TIMED_OUT:
+                    break
+                raise failure
+        return objection
 
     async def _gather(self, length: int) -> None:
         """Wait briefly for the whole body of a short upstream response, if the request is safe to retry.
@@ -370,13 +440,15 @@ class _RelayAttempt:
             if failure is not None and failure.result is RelayStatus.TIMED_OUT:
                 return
 
-    async def _stream_body(self) -> None:
+    async def _stream_body(self, screen: Screen | None = None) -> None:
         while True:
             data = self._next_body()
             if data is Signal.END:
                 await self._exchange.finish()
                 return
             if isinstance(data, bytes):
+                if screen is not None and (objection := screen.objection(data)):
+                    raise UpstreamFailed(RelayStatus.WITHHELD, objection)
                 self.outcome.bytes_sent += len(data)
                 await self._exchange.send(data)
             elif self._is_sending:

@@ -16,6 +16,7 @@ from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from mesh.names import NodeId
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RETRIES_PERCENT, Balancer, RetryBudget
+from scheduler.ingress.debug_pages import DebugPages
 from scheduler.ingress.demand import Demands
 from scheduler.ingress.guards import Guesses
 from scheduler.ingress.hedging import Hedging
@@ -80,6 +81,7 @@ class IngressContext:
     names: PublicNames = field(default_factory=PublicNames)
     not_retried: Counter[str] = field(default_factory=Counter)  # safe requests, by the limit that forbade a retry
     guesses: Guesses = field(default_factory=Guesses)
+    debug_pages: DebugPages = field(default_factory=DebugPages)
     hooks: Handler | None = None  # the API, for the domains of webhooks and of the dashboard
     wake: Wake | None = None
     held: int = 0  # requests waiting in `wait_rerouted`

@@ -34,12 +34,13 @@ from mesh.loop.sleep import Sleep
 from mesh.names import NodeId
 from mesh.rpc.tunnel import RemoteTunnel
 from scheduler.ingress.context import IngressContext
+from scheduler.ingress.debug_pages import debugger_request
 from scheduler.ingress.demand import Meter
 from scheduler.ingress.hedging import HEDGES_LEAVE
 from scheduler.ingress.local import ReplicaStream
 from scheduler.ingress.public_names import CHALLENGE_PATH, needs_https
 from scheduler.ingress.request_log import PATH_BYTES_MAX, End, RequestLog, RequestRecord
-from scheduler.ingress.responding import body_bytes_max
+from scheduler.ingress.responding import body_bytes_max, debug_screen
 from scheduler.ingress.routes import AppMatch, Target, find_app
 from scheduler.ingress.sticky import named_replica, token_in
 
@@ -105,6 +106,8 @@ class IngressFastPath:
         ):
             return None
         if body and len(body) > min(REPLAY_BYTES_MAX, body_bytes_max(context.config, route.http)):
+            return None
+        if debugger_request(request, asked.prefix):
             return None
         now, targets = client.now, route.ready
         if route.http is not None:
@@ -274,7 +277,7 @@ class FastPathRequest:
             if piece is None:
                 if not stream.readable:  # otherwise the tunnel has ended
                     return
-            elif (answer := upstream.reader.read_whole(piece)) is not None:
+            elif (answer := upstream.reader.read_whole(piece)) is not None and self._may_pass(*answer):
                 self._pass_on(stream, upstream, *answer)
                 return
             else:
@@ -287,6 +290,13 @@ class FastPathRequest:
             logger.exception("forwarding a response failed")
             report_logged("an HTTP request", error)
         self.client.hand_over()
+
+    def _may_pass(self, head: ResponseHead, body: bytes) -> bool:
+        """Check that a response is no debug page, which the task handles."""
+        if head.status < 400:
+            return True
+        screen = debug_screen(self.context, self.request, self._endpoints, head)
+        return screen is None or not screen.objection(body)
 
     def _pass_on(self, stream: ReplicaStream | MuxStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
         fields = prefixed_fields(head, self.request, self._endpoints, self.asked.prefix)

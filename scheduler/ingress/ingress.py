@@ -9,6 +9,7 @@ import random
 import ssl
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 import trio
@@ -84,6 +85,7 @@ class Ingress:
         self._public = IngressContext(
             *shared, is_public=True, not_retried=self._all.not_retried, guesses=self._all.guesses
         )
+        self.debug_pages = self._public.debug_pages = self._all.debug_pages
         self.context = self._all if gateway is None else self._public
         self._is_gateway = gateway is not None
         self._inside = None if config.inside is None else InsideRule(config.inside)
@@ -104,6 +106,7 @@ class Ingress:
         targets = routes.targets()
         self.balancer.keep_only(targets)
         self.pool.drop_others(targets)
+        self.debug_pages.keep_only(targets)
         self.accounts.keep_only(routes.apps)
         self._all.reroute(routes)
         self._public.reroute(replace(routes, apps=routes.public, endpoints={}))
@@ -164,7 +167,8 @@ class Ingress:
 
         It keeps no connection open, so it need not be run.
         """
-        copy = Ingress(replace(self.config, inside=None), self._upstreams, random.Random())
+        config = replace(self.config, inside=None, allow_inside=(ip_network("127.0.0.1"),))  # it may read debug pages
+        copy = Ingress(config, self._upstreams, random.Random())
         copy.set_routes(RouteTable({target.app: AppRoute(target.app, (target,), (), 0)}))
         copy.set_names(self._all.names)
         copy.pool.drop_others(())

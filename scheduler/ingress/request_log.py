@@ -40,6 +40,7 @@ class End(StrEnum):
     REFUSED = "refused"  # the client broke HTTP or a limit
     DENIED = "denied"  # by the app's `http.allow` or `http.password`
     NO_PASSWORD = "no-password"  # the secret of `http.password` cannot be read
+    WITHHELD = "withheld"  # an outside visitor got a plain error in place of a debug page
     CUT = "cut"  # this ingress itself ended or failed
 
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import replace
+from http import HTTPStatus
 
 import trio
 
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS, drop_headers
 from mesh.http.limits import DEFAULT_LIMITS
-from mesh.http.messages import Headers, Via
+from mesh.http.messages import Endpoints, Headers, RequestHead, ResponseHead, Via
 from mesh.http.proxies import client_scheme
 from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
 from scheduler.ingress.context import IngressConfig, IngressContext
+from scheduler.ingress.debug_pages import CONSOLE, TOOL, DebugScreen, debugger_request
 from scheduler.ingress.guards import GUESSES_MAX, RouteGuard, offered_digest
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https, redirect_location
 from scheduler.ingress.request_log import End
@@ -48,6 +50,19 @@ def body_bytes_max(config: IngressConfig, http: Http | None) -> int:
     return http.body_bytes_max or (BODY_BYTES if is_raised else of_node)
 
 
+def debug_screen(
+    context: IngressContext, request: RequestHead, endpoints: Endpoints, head: ResponseHead
+) -> DebugScreen | None:
+    """Return the check for a response that may be a debug page, unless it goes straight to an inside visitor.
+
+    The visitor's address decides, whatever `expose` is. A proxy could cache an inside visitor's page for others.
+    """
+    is_inside = INSIDE_ONLY.allows(request, endpoints, context.config.allow_inside)
+    if (is_inside and not endpoints.is_proxy) or not DebugScreen.applies_to(head):
+        return None
+    return DebugScreen(context.debug_pages, head, withholds=not is_inside)
+
+
 class IngressResponder:
     """Writes the ingress's own responses to one request, such as errors. The subclass `ProxyRequest` adds proxying."""
 
@@ -61,7 +76,32 @@ class IngressResponder:
         self._status = 0
         self._detail = ""
         self._is_for_api = False  # its path may name a user's file, and stays out of the request log
+        self._may_be_console = False
+        self._screen: DebugScreen | None = None
         self.end = End.SERVED
+
+    async def _refuse_debugger(self, asked: AppMatch) -> bool:
+        """Answer an outside visitor's request for an app's debugger. Return whether it was one."""
+        request, endpoints = self._request, self._exchange.endpoints
+        kind = debugger_request(request, asked.prefix)
+        self._may_be_console = kind == CONSOLE
+        if kind != TOOL or INSIDE_ONLY.allows(request, endpoints, self._context.config.allow_inside):
+            return False
+        self._detail = "only inside visitors may use a debugger"
+        await self._answer_plainly(End.DENIED, 404, ())
+        return True
+
+    def _screen_for(self, head: ResponseHead) -> DebugScreen | None:
+        if head.status < 400 and not self._may_be_console:
+            return None
+        self._screen = debug_screen(self._context, self._request, self._exchange.endpoints, head)
+        return self._screen
+
+    async def _answer_plainly(self, end: End, status: int, kept: Headers) -> None:
+        title = next((each.phrase for each in HTTPStatus if each == status), "Error")
+        hint = "only inside visitors get the details"
+        extra = [*kept, (b"cache-control", b"no-store")]
+        await self._answer(end, status, title, "ingress.withheld", hint=hint, extra=extra)
 
     def _app_limits(self) -> RelayLimits:
         """Return the node's timeouts, with the app's `http.timeout` in place of the time to respond."""
@@ -123,6 +163,10 @@ class IngressResponder:
                 self.end = End.UPGRADED if outcome.upgraded else End.SERVED
             case RelayStatus.BROKEN:
                 self._status, self.end = outcome.status, End.BROKEN
+            case RelayStatus.WITHHELD:
+                assert self._screen is not None
+                status = outcome.status if outcome.status >= 400 else 404
+                await self._answer_plainly(End.WITHHELD, status, self._screen.kept_headers())
             case RelayStatus.TIMED_OUT:
                 place = (self._http or Http()).settings_file
                 hint = f"the limit is {self._app_limits().response_s:g} s; raise `http.timeout` in {place}"

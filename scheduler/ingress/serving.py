@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""
 
+ANSWERED = (RelayStatus.SERVED, RelayStatus.BROKEN, RelayStatus.WITHHELD)
+
 RESTART_POLL_S = 0.25
 """The pause between attempts to reach a daemon that is restarting."""
 
@@ -149,6 +151,8 @@ class ProxyRequest(IngressResponder):
             return
         if route.guard is not None and not await self._admit(route.guard):
             return
+        if await self._refuse_debugger(asked):
+            return
         if await refused_handshake(self._exchange):
             self.end, self._status = End.REFUSED, 400
             return
@@ -215,7 +219,7 @@ class ProxyRequest(IngressResponder):
                 else:
                     with self._context.uploads.place(target, self._exchange):
                         outcome = await self._try(target, body, asked)
-                if outcome is not None and outcome.result in (RelayStatus.SERVED, RelayStatus.BROKEN):
+                if outcome is not None and outcome.result in ANSWERED:
                     latency_s = outcome.response_time_s
             except BaseException:
                 fault = False
@@ -372,10 +376,12 @@ class ProxyRequest(IngressResponder):
         try:
             address = self._address(asked, self._at)
             limits = self._context.config.relay if self._http is None else self._relay_limits()
-            self._outcome = await relay(self._exchange, upstream, body, address, limits, answers)
+            self._outcome = await relay(self._exchange, upstream, body, address, limits, answers, self._screen_for)
         except BaseException:
             await upstream.aclose()
             raise
+        if self._screen is not None and self._screen.framework and self._screen.withholds:
+            self._context.debug_pages.note(self._at, self._screen.framework)
         await self._context.pool.put_back(self._at, upstream, was_safe=self._safe)
         self._allow_search()
         return self._outcome

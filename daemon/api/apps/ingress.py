@@ -8,9 +8,12 @@ from daemon.api.apps.app_logs import LOGS
 from daemon.api.operations import Call, LazyHandler, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.member_status import observed
 from daemon.documents.ingress import FailedRequest, Ingress, Keepalived, RequestLine
+from daemon.documents.status import Status
 from daemon.web.answers import LINES
 from daemon.web.validation import schema
+from scheduler.ingress.debug_pages import debug_page_warnings
 from scheduler.ingress.redirect_loops import redirect_loops
 from scheduler.ingress.request_log import End, RequestRecord
 
@@ -65,6 +68,16 @@ def _record_document(services: Services, record: RequestRecord) -> FailedRequest
         "duration_ms": round(record.duration_s * 1000, 3),
         "detail": record.detail,
     }
+
+
+def add_debug_pages(services: Services, status: Status) -> None:
+    """Warn of the apps whose debug pages this node or another has withheld."""
+    state, conditions = services.ledger.state, services.ingress.debug_pages.conditions()
+    for node_id in state.active_members().keys() - {services.identity.node_id}:
+        seen = observed(services, node_id)
+        if seen.record is not None and seen.state == "alive":
+            conditions += seen.record.conditions
+    status["warnings"] += debug_page_warnings(conditions, state.apps)
 
 
 OPERATIONS: tuple[Operation[Any], ...] = (

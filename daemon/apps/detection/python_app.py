@@ -35,6 +35,7 @@ _FACTORY_NAME = r"(?:create|make|get|build|init)_app(?:lication)?"
 _FROM_FACTORY = re.compile(rf"{_ASSIGNED}(?:\w++\.)?{_FACTORY_NAME}\(", re.MULTILINE)
 _FACTORY = re.compile(rf"^def ({_FACTORY_NAME})\(", re.MULTILINE)
 _CREATED = re.compile(rf"\b({_CLASSES})\(")
+_DEBUG_OBJECT = re.compile(rf"^[^#\n]{{0,200}}\b(?:{_CLASSES})\([^()#]{{0,500}}\bdebug *= *True\b", re.MULTILINE)
 _REQUIRED_KEY = re.compile(
     r"""^SECRET_KEY *= *[\w.]++[(\[]["'](\w+)["'](?:, *["']{2})?[)\]]""", re.MULTILINE | re.ASCII
 )
@@ -43,6 +44,7 @@ _OLD_GUNICORN = re.compile(r"\s*+gunicorn(?:\[[^\]]*\])? *+(?:[=~<]=|[~^<])? *+(
 """Versions before 21 import pkg_resources, which setuptools has dropped in version 82."""
 
 GUNICORN = "gunicorn {} --bind 127.0.0.1:$PORT --workers 2 --threads 4"
+DEBUG_PAGES = "inside visitors get debug pages with the app's code and settings, and others get a plain error"
 LISTEN = "--host 127.0.0.1 --port $PORT"
 
 
@@ -190,6 +192,8 @@ def _expects_own_folder(project: Project, folder: str) -> bool:
 def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry, member: str = "") -> None:
     """Choose the server of an app object. `member` is the project's folder in a uv workspace, with a final slash."""
     draft.summary = f"a {entry.framework} app"
+    if _DEBUG_OBJECT.search(project.text(entry.path)):
+        draft.warnings.append(f"{member}{entry.path} has `debug=True`; {DEBUG_PAGES}")
     module = _module_of(project, draft, entry.path, member)
     target = f"{module}:{entry.name}"
     called = f"'{target}()'" if entry.is_factory else target
@@ -267,6 +271,8 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
         draft.warnings.append(
             "ALLOWED_HOSTS is empty in Django's settings; add the app's host name before you go public"
         )
+    if re.search(r"^DEBUG *= *True\b", settings, re.MULTILINE) and len(files) == 1:
+        draft.warnings.append(f"{files[0]} has `DEBUG = True`; {DEBUG_PAGES}")
     if not draft.given_command:
         _django_command(project, draft, packages, manage, package, before)
 

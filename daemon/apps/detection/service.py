@@ -206,6 +206,6 @@ def _warn_of_unsafe_values(draft: Draft, service: Service, known: Collection[str
     for name, value in service.env.items():
         if _DEBUG.fullmatch(name) and value.lower() in ("true", "1", "yes", "on") and name not in known:
             draft.warnings.append(
-                f"{service.file} sets {name}={value}, so error pages may show the app's code and settings to visitors; "
+                f"{service.file} sets {name}={value}, so error pages may show inside visitors the app's code; "
                 f"remove it there, or run `freecloud apps unset NAME env.{name}`"
             )

@@ -13,7 +13,7 @@ import trio
 
 from consensus.ledger.records import Assignment, ReleaseState
 from daemon.deploys.components import AppComponents
-from daemon.deploys.steps.debug_pages import PROBE_PATH, debug_warning
+from daemon.deploys.steps.development_servers import development_warning
 from daemon.deploys.steps.output import SEARCHED_LINES, exception_line, readable
 from daemon.deploys.views.apps import app_urls
 from daemon.deploys.views.logs import replica_tails
@@ -100,7 +100,7 @@ async def is_working(front_page: str, request: Callable[[str], Awaitable[Page]])
 async def front_page_warnings(
     services: AppComponents, manifest: Manifest, placed: Sequence[Assignment], urls: Sequence[str]
 ) -> list[str]:
-    """Request the first URL from one of these replicas, and warn if it fails or the app serves a debug page.
+    """Request the first URL from one of these replicas, and warn if it fails or comes from a development server.
 
     No replica is started or woken for this. Without a running one, nothing is requested.
     """
@@ -120,10 +120,7 @@ async def front_page_warnings(
         return exception_line((await replica_tails(services, own, SEARCHED_LINES))[target.replica_id])
 
     problem = await check_page(target.app, urls, request, last_error, has_proxy=bool(services.config.trusted_proxies))
-    if may_debug and pages and not debug_warning(target.app, pages):
-        with trio.move_on_after(RESPONSE_S):
-            await request(urls[0] + PROBE_PATH)
-    return [warning for warning in (problem, debug_warning(target.app, pages)) if warning]
+    return [warning for warning in (problem, development_warning(target.app, pages)) if warning]
 
 
 async def _ready_target(services: AppComponents, placed: Sequence[Assignment]) -> Target | None:

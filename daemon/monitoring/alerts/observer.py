@@ -107,6 +107,7 @@ class Observer:
         return (
             *(code for code, is_true in holds.items() if is_true),
             *(f"{HIGH_5XX}:{app}" for app in sorted(failing)),
+            *self._sources.ingress.debug_pages.conditions(),
         )
 
     def _check_files(self, seen: Observation, nodes: list[rules.NodeFacts]) -> None:

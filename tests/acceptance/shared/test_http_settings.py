@@ -99,3 +99,27 @@ def test_a_release_whose_front_page_fails_never_replaces_one_that_works(mesh, ap
     assert "returns 502" in app.apps("set", "env.MODE=broken", "--no-page-check").err
     app.until_settled(1, 4)
     worked(app.apps("set", "env.OTHER=1"))  # the front page of release 4 fails too
+
+
+DEBUGGED = """
+import http.server, os
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(500 if self.path == "/fail" else 200)
+        self.end_headers()
+        self.wfile.write(b"<p>hunter2</p><title>Starlette Debugger</title>")
+
+http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
+
+def test_a_debug_page_is_withheld_and_every_node_warns_of_it(mesh, app, tmp_path):  # noqa: F811
+    (tmp_path / "src" / "app.py").write_text(DEBUGGED)
+    worked(app.deploy("fine", public=True))
+    wait_until("an inside visitor gets the page", lambda: "hunter2" in request(app.third, app.name, "/fail")[2])
+    status, _, body = request(app.third, app.name, "/fail", Via="1.1 some-cdn")
+    assert (status, json.loads(body)["code"]) == (500, "ingress.withheld")
+    assert "withheld" in worked(app.apps("logs", "--requests")).out
+    for node in (app.third, app.one):
+        wait_until("a warning", lambda node=node: "remove `debug=True`" in str(node.status()["warnings"]))

@@ -142,6 +142,7 @@ const CAUSES: Record<FailedRequest["end"], string> = {
   refused: "The request was invalid or over a limit",
   denied: "The visitor's address or password was not accepted",
   "no-password": "The secret with the app's password is missing",
+  withheld: "A debug page was withheld from an outside visitor",
   cut: "The ingress stopped",
 };
 

@@ -1,4 +1,4 @@
-"""The responses that a deploy takes for debug pages."""
+"""The responses that a deploy takes for those of a development server."""
 
 from __future__ import annotations
 
@@ -6,26 +6,23 @@ from types import SimpleNamespace
 
 import pytest
 
-from daemon.deploys.steps.debug_pages import debug_warning
+from daemon.deploys.steps.development_servers import development_warning
 
 
 def warning(body: str) -> str:
-    return debug_warning("shop", [SimpleNamespace(body=b"hello"), SimpleNamespace(body=body.encode())])
+    return development_warning("shop", [SimpleNamespace(body=b"hello"), SimpleNamespace(body=body.encode())])
 
 
 @pytest.mark.parametrize(
     ("body", "name"),
     [
-        ("docReady(() => {\n  if (!EVALEX_TRUSTED) {", "Werkzeug's debugger"),
-        ("<title>Page not found at /freecloud-debug-check</title>", "Django's debug page"),
-        ('<meta name="robots" content="NONE,NOARCHIVE">\n  <title>KeyError\n   at /</title>', "Django's debug page"),
+        ('<div id="djDebug" class="djdt-hidden">', "a debug toolbar"),
         ('<script type="module" src="/@vite/client"></script>', "Vite's development server"),
         ('<script src="/_next/static/chunks/webpack.js?v=1" async="">', "the development server of Next.js"),
         ('<script defer src="/static/js/bundle.js">', "webpack's development server"),
-        ("<pre>Not Found<br> &nbsp; &nbsp;at next (/a/node_modules/express/x.js)", "the stack traces of Express"),
     ],
 )
-def test_a_debug_page_is_named(body: str, name: str) -> None:
+def test_a_development_server_is_named(body: str, name: str) -> None:
     assert warning(body).startswith(f"shop serves {name}")
 
 

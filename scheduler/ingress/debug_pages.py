@@ -1,0 +1,128 @@
+"""Keeps apps' debug pages and debuggers from outside visitors, because they show code, settings and passwords. No I/O.
+
+Only error responses are searched, and the response at the path of Werkzeug's console, which many apps use for a page of
+their own. Requests that only a debugger answers never reach the app.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Container, Iterable
+from typing import TYPE_CHECKING
+from urllib.parse import unquote_to_bytes
+
+from mesh.http.messages import Headers, RequestHead, ResponseHead, tokens_of
+from scheduler.ingress.routes import Target
+
+if TYPE_CHECKING:
+    from scheduler.ingress.debug_marks import BodySearch
+
+logger = logging.getLogger(__name__)
+
+OWN_BYTES = 64 * 1024
+SHARED_BYTES_MAX = 8 << 20
+"""Each response may be held up to `OWN_BYTES`, and beyond that all of them share this much."""
+
+CONDITION = "debug-page"
+CONSOLE, TOOL = "console", "tool"
+
+_PATHS = re.compile(
+    rb"/+(?:(?P<console>console(?:#|$))|(?:\w+\.php/+)?(?:_profiler|_wdt|_ignition|_debugbar|_debug_toolbar|__debug__"
+    rb"|__better_errors|__web_console|rails/+info/+(?:routes|properties|notes))\b)"
+)
+_DEBUGGER_QUERY = re.compile(rb"__debugger__|%(?:5[fF]|6[2457]|7[25])")
+"""Werkzeug's parameter, or an escape of one of its letters."""
+
+_NO_TEXT = (b"image/", b"audio/", b"video/", b"font/", b"text/event-stream", b"application/grpc")
+_DEBUG_HEADERS = (b"x-debug-exception", b"x-debug-exception-file")  # Symfony's, also in a response to HEAD
+_KEPT_HEADERS = (b"access-control-", b"allow", b"retry-after", b"strict-transport-security", b"www-authenticate")
+
+
+def debugger_request(request: RequestHead, prefix: bytes) -> str:
+    """Return `TOOL` if only a debugger answers this request, `CONSOLE` if one may, and otherwise ""."""
+    query, path = request.query, request.path
+    if query and _DEBUGGER_QUERY.search(query) and re.search(rb"(^|&)__debugger__=", unquote_to_bytes(query)):
+        return TOOL
+    if prefix:
+        path = path.removeprefix(prefix)
+    if (found := _PATHS.match(unquote_to_bytes(path) if 0x25 in path else path)) is None:  # 0x25 is "%"
+        return ""
+    return CONSOLE if found["console"] else TOOL
+
+
+class DebugPages:
+    """The debug pages that one ingress has withheld, and the memory that its searches hold."""
+
+    def __init__(self) -> None:
+        self.shared_bytes = 0
+        self._last: dict[str, tuple[Target, str]] = {}
+
+    def note(self, target: Target, framework: str) -> None:
+        if not target.app:  # a trusted node, which a gateway asked
+            return
+        if target.app not in self._last:
+            logger.warning("app %s serves debug pages, which outside visitors do not get", target.app)
+        self._last[target.app] = target, framework
+
+    def keep_only(self, targets: Container[Target]) -> None:
+        """Forget the pages of replicas that are gone, because the next release may have none."""
+        self._last = {app: last for app, last in self._last.items() if last[0] in targets}
+
+    def conditions(self) -> list[str]:
+        """Return "debug-page:APP:FRAMEWORK", for the gossip record, for each app whose page was withheld."""
+        return [f"{CONDITION}:{app}:{framework}" for app, (_, framework) in sorted(self._last.items())]
+
+
+def debug_page_warnings(conditions: Iterable[str], apps: Container[str]) -> list[str]:
+    """Return a warning for each of these apps that a node's condition names."""
+    named = (each.split(":") for each in conditions if each.startswith(f"{CONDITION}:"))
+    found = {parts[1]: parts[2] for parts in named if len(parts) == 3 and parts[1] in apps}
+    return [f"{app}: outside visitors got a plain error in place of {_advice(found[app])}" for app in sorted(found)]
+
+
+def _advice(key: str) -> str:
+    from scheduler.ingress.debug_marks import FRAMEWORKS
+
+    framework = FRAMEWORKS.get(key, FRAMEWORKS["trace"])  # a newer node may know more of them
+    return f"a debug page ({framework.name}); {framework.cure}"
+
+
+class DebugScreen:
+    """Searches one response for a debug page; see `mesh.http.relay.Screen`."""
+
+    def __init__(self, pages: DebugPages, head: ResponseHead, *, withholds: bool) -> None:
+        self._pages = pages
+        self._head = head
+        self._search: BodySearch | None = None
+        self._held_bytes = 0
+        self.withholds = withholds
+        self.framework = ""
+        """The key in `FRAMEWORKS`, once the response is known to be a debug page."""
+
+    @staticmethod
+    def applies_to(head: ResponseHead) -> bool:
+        return not (head.header(b"content-type") or b"").lower().startswith(_NO_TEXT)
+
+    def objection(self, data: bytes) -> str:
+        from scheduler.ingress.debug_marks import BodySearch, Unreadable
+
+        head = self._head
+        if any(name in _DEBUG_HEADERS for name, _ in head.headers):
+            self.framework = "php"
+        elif data:
+            try:
+                self._search = self._search or BodySearch(head.status, tokens_of(head.headers, b"content-encoding"))
+                self.framework = self._search.feed(data)
+            except Unreadable as error:
+                return f"cannot check the error page: {error}"
+        return _advice(self.framework) if self.framework else ""
+
+    def hold(self, size_bytes: int) -> bool:
+        self._pages.shared_bytes += max(OWN_BYTES, size_bytes) - max(OWN_BYTES, self._held_bytes)
+        self._held_bytes = size_bytes
+        return size_bytes <= OWN_BYTES or self._pages.shared_bytes <= SHARED_BYTES_MAX
+
+    def kept_headers(self) -> Headers:
+        """Return the app's headers that the client needs to handle the status, for the page that replaces the app's."""
+        return [(name, value) for name, value in self._head.headers if name.startswith(_KEPT_HEADERS)]

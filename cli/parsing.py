@@ -6,7 +6,7 @@ import argparse
 import difflib
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NoReturn
 
 from mesh.errors import UsageError
@@ -26,6 +26,12 @@ ELSEWHERE = {
 }
 """Other tools' words for what is meant here; the letters alone would say `start`: status, `ls`: logs."""
 
+LIST_METAVAR = "[,...]"
+"""The end of the metavar of a flag that takes a comma-separated list. The values of repeated flags add up."""
+
+Use = tuple[argparse.Action, Any]
+"""One occurrence of an argument in the command line, and its value."""
+
 
 class Parser(argparse.ArgumentParser):
     """An argument parser that reports a usage error in one line, suggests a close match, and exits with status 2."""
@@ -33,6 +39,7 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.color = False  # the colour codes of Python 3.14 would count as text when the usage is wrapped
+        self._uses: list[Use] = []  # shared with the parsers of its verbs
 
     def error(self, message: str) -> NoReturn:
         needs = message.removeprefix("the following arguments are required: ")
@@ -55,13 +62,29 @@ class Parser(argparse.ArgumentParser):
             counts.pop()
         return counts
 
+    def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
+        """Record every occurrence of an argument, because argparse keeps only the last."""
+        if isinstance(action, argparse._SubParsersAction):
+            values = super()._get_values(action, arg_strings)
+            action.choices[values[0]]._uses = self._uses
+            return values
+        is_given = bool(action.option_strings or arg_strings)
+        value = super()._get_values(action, arg_strings)
+        if is_given:
+            self._uses.append((action, action.const if action.nargs == 0 else value))
+        return value
+
     def parse(self, words: Sequence[str]) -> argparse.Namespace:
         """Unknown flags first: argparse tells a misspelt one as another that is missing."""
         self.look_for_unknown_flags(words)
+        self._uses = []
         options, rest = self.parse_known_args(words)
         if rest:
             parser = self._meant_by(words)
             raise UsageError(f"unexpected argument {' '.join(rest)!r} for `{parser.prog}`", hint=_such_as(parser))
+        for dest in dict.fromkeys(action.dest for action, _ in self._uses):
+            # This also restores a flag from before the verb, which the verb's default has overwritten.
+            setattr(options, dest, _combined([use for use in self._uses if use[0].dest == dest]))
         return options
 
     def _meant_by(self, words: Sequence[str]) -> argparse.ArgumentParser:
@@ -109,6 +132,43 @@ class Parser(argparse.ArgumentParser):
         meant = near(str(value), choices)
         hint = f"did you mean `{meant}`?" if meant else f"see `{self.prog} --help`"
         raise UsageError(f"invalid value {value!r} for {name}", why=f"choose from {', '.join(choices)}", hint=hint)
+
+
+def _combined(uses: Sequence[Use]) -> Any:
+    """Return the value of an argument that was given once or more.
+
+    Raises:
+        UsageError: The values contradict each other. None is quoted, because it may be a secret.
+    """
+    action, values = uses[0][0], [value for _, value in uses]
+    if isinstance(action, argparse._AppendAction):
+        _check_pairs(action, values)
+        return [*(action.default or ()), *values]
+    if isinstance(values[0], list):
+        _check_pairs(action, values[0])
+    if all(value == values[0] for value in values):
+        return values[0]
+    if str(action.metavar).endswith(LIST_METAVAR):
+        return ",".join(dict.fromkeys(values))
+    names = list(dict.fromkeys(_name_of(each) for each, _ in uses))
+    if len(names) > 1:
+        raise UsageError(f"{' and '.join(names)} contradict each other", hint="give only one of them")
+    raise UsageError(f"{names[0]} is given more than once, with different values", hint="it takes only one")
+
+
+def _check_pairs(action: argparse.Action, words: Iterable[str]) -> None:
+    """Refuse a key that has two values, if the argument takes KEY=VALUE."""
+    if "=" not in str(action.metavar):
+        return
+    seen: dict[str, str] = {}
+    for key, equals, value in (word.partition("=") for word in words):
+        if equals and seen.setdefault(key, value) != value:
+            raise UsageError(f"{key[:200]} is given twice, with different values", hint="give each key only once")
+
+
+def _name_of(action: argparse.Action) -> str:
+    long_flags = (flag for flag in action.option_strings if flag.startswith("--"))
+    return next(long_flags, str(action.metavar or action.dest))
 
 
 def _such_as(parser: argparse.ArgumentParser) -> str:

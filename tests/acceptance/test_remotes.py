@@ -15,7 +15,7 @@ import pytest
 from cli.storage.paths import make_if_missing
 from daemon.config.home import Home
 from daemon.files.object_paths import path_of
-from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
+from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until, with_overrides
 from tests.e2e.dialog import dialog
 from tests.e2e.firebase import FirebaseDouble
 from tests.e2e.garage import garage, needs_garage
@@ -57,7 +57,7 @@ def add(node: Daemon, service: Any, *flags: str, secret: str = "", status: int =
     words += [f"--{name.replace('_', '-')}={value}" for name, value in service.settings.items()]
     if service.kind == "s3":
         words += ["--access-key-id", service.credential["access_key_id"]]
-    return run(node, *words, *flags, stdin=secret or f"\ufeff{secret_of(service)}\r\n", status=status)
+    return run(node, *with_overrides(*words, *flags), stdin=secret or f"\ufeff{secret_of(service)}\r\n", status=status)
 
 
 def upload(node: Daemon, key: str, size: int) -> bytes:

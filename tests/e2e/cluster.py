@@ -88,6 +88,17 @@ def freecloud(
     return Done(done.returncode, done.stdout, done.stderr)
 
 
+def with_overrides(*words: str) -> tuple[str, ...]:
+    """Let a later flag replace a helper's default. The CLI refuses two values."""
+    groups: list[list[str]] = []
+    for word in map(str, words):
+        if word.startswith("--") or not groups:
+            groups.append([])
+        groups[-1].append(word)
+    last = {" ".join(each) if each[0].startswith("--label") else each[0].partition("=")[0]: each for each in groups}
+    return tuple(word for each in last.values() for word in each)
+
+
 def command_environment(home: Path | None, extra: Mapping[str, str]) -> dict[str, str]:
     environment = {key: value for key, value in os.environ.items() if not key.startswith("FREECLOUD_")}
     if TIMING in os.environ:
@@ -128,13 +139,14 @@ class Daemon:
         )
 
     def up(self, *flags: str) -> Done:
-        done = self.run("up", "--name", self.name, "--detach", "--json", *flags)
+        done = self.run("up", "--detach", "--json", *with_overrides("--name", self.name, *flags))
         if done.status == 0:
             self.addresses = done.json["addresses"]
         return done
 
     def join(self, token: str, *flags: str) -> Done:
-        done = self.run("join", "-", "--name", self.name, "--detach", "--json", *flags, stdin=token + "\n")
+        flags = with_overrides("--name", self.name, *flags)
+        done = self.run("join", "-", "--detach", "--json", *flags, stdin=token + "\n")
         if done.status == 0:
             self.addresses = done.json["addresses"]
         return done

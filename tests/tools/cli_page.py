@@ -11,6 +11,11 @@ from cli.parsing import flags_of
 SHARED_BY = 5
 """An option with the same help in this many commands is described once, at the top of the page."""
 
+REPEATED = (
+    "A flag that takes one value, or a `KEY=VALUE`, is refused if it is given twice with different values. The values "
+    "of a repeatable flag add up, as do those of a list such as `--inside ADDRESS[,...]`."
+)
+
 
 def commands() -> str:
     """Render the shared options, then one section per top-level command."""
@@ -20,7 +25,7 @@ def commands() -> str:
     uses = Counter(_entry(action) for _, parser in parsers for action in _visible(parser) if action.option_strings)
     shared = [entry for entry, count in uses.items() if count >= SHARED_BY]
     general = [entry for entry in shared if uses[entry] > len(parsers) / 2]
-    lines = ["", "## Shared options", "", "Most commands accept these:", "", *general]
+    lines = ["", "## Shared options", "", REPEATED, "", "Most commands accept these:", "", *general]
     lines += ["", "These apply where a synopsis lists them:", "", *(entry for entry in shared if entry not in general)]
     section = ""
     for words, parser in parsers:

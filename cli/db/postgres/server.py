@@ -106,8 +106,6 @@ def change_settings(options: argparse.Namespace) -> int:
         name, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"invalid setting {text!r}", hint="use NAME=VALUE, such as work_mem=16MB")
-        if name in settings:
-            raise UsageError(f"{name} is given twice")
         settings[name] = value
     return follow(options, "/settings", {"settings": settings, "reset": options.reset})
 

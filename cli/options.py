@@ -143,7 +143,7 @@ def client_of(
     if name := mesh_of(options):
         from cli.meshes.selection import selected_client
 
-        return selected_client(name, on_stale, checks_level=checks_level)
+        return selected_client(name, on_stale, unlock_s, checks_level=checks_level)
     node, token = node_of(options), None
     socket_path = Path() if node else home_of(options) / "run" / "daemon.sock"  # a remote client needs no home
     if node:

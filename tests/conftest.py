@@ -59,6 +59,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # Debian leaves these off an ordinary user's PATH, and they hold servers such as nginx that need no root.
     folders = [*os.environ["PATH"].split(os.pathsep), "/usr/sbin", "/sbin", str(restic.FOLDER)]
     os.environ["PATH"] = os.pathsep.join(dict.fromkeys(folders))
+    os.environ["DBUS_SESSION_BUS_ADDRESS"] = "unix:path=/dev/null"  # no test may write to the developer's keyring
     # A shell has what it runs in the background ignore Ctrl-C, and so would every command that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

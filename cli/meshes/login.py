@@ -6,10 +6,11 @@ import argparse
 import socket
 import ssl
 import sys
+from dataclasses import replace
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from cli import output
+from cli import keyring, output
 from cli.meshes import store
 from cli.meshes.addresses import normal_url
 from cli.meshes.client import MeshClient
@@ -38,6 +39,8 @@ def log_in(options: argparse.Namespace) -> int:
     )
     mesh.user, mesh.token, mesh.expires_at = answer["user"], answer["token"], answer["expires_at"]
     mesh.device = answer["device"]
+    mesh.avoids_keyring = options.no_keyring
+    mesh.keyring_account = store.keyring_account_for(mesh)
     store.save(mesh)
     if previous is not None:
         _end_session(previous)
@@ -49,6 +52,8 @@ def log_in(options: argparse.Namespace) -> int:
         output.result(_document(mesh))
         return 0
     output.note(f"signed in to mesh {mesh.name} as {mesh.user} until {mesh.expires_at}")
+    if not mesh.keyring_account:
+        output.note(f"its token is not in a keyring, but unencrypted in {store.path_of(mesh.name)}")
     if len(mesh.endpoints) == 1:
         output.note("no other node's address is known, so commands fail while this address is down")
     output.note(f"select it with `--mesh {mesh.name}` or FREECLOUD_MESH={mesh.name}")
@@ -62,7 +67,9 @@ def _target(options: argparse.Namespace) -> tuple[Mesh, Mesh | None, bytes]:
     if ":" not in options.mesh:
         if options.name or options.node_id:
             raise UsageError("--name and --node-id need the mesh's URL", hint="use --mesh https://HOST[:PORT]")
-        return store.load(options.mesh), store.load(options.mesh), b""
+        mesh = store.load(options.mesh)
+        store.session_token(mesh)  # the nodes are recognized by it
+        return mesh, replace(mesh), b""
     url = normal_url(options.mesh)
     name = options.name or (urlsplit(url).hostname or "").replace(":", "-").strip("-")
     previous = store.load(name) if store.path_of(name).exists() else None
@@ -149,13 +156,16 @@ def _label() -> str:
 
 
 def _end_session(mesh: Mesh) -> bool:
-    """Sign out, and return whether the session is known to be over."""
+    """Sign out and take the token from the keyring. Return whether the session is known to be over."""
     try:
-        MeshClient(mesh, mesh.token, learns=False).post("/v1/sign-out")
+        MeshClient(mesh, store.session_token(mesh), learns=False).post("/v1/sign-out")
     except FreecloudError as error:
         if error.stable_code != "token":
             output.warn(f"the session at {mesh.url} may stay valid until {mesh.expires_at}: {error}")
             return False
+    finally:
+        if mesh.keyring_account and not keyring.remove(mesh.keyring_account):
+            output.warn(f"cannot remove the entry {mesh.keyring_account} from the keyring")
     return True
 
 
@@ -172,7 +182,8 @@ def log_out(options: argparse.Namespace) -> int:
 
 def show_status(options: argparse.Namespace) -> int:
     mesh = store.load(options.mesh)
-    client = MeshClient(mesh, mesh.token)
+    store.move_to_keyring(mesh, keyring.UNLOCK_S)
+    client = MeshClient(mesh, store.session_token(mesh))
     client.learn_nodes()  # which fails if the session has ended
     if options.json:
         output.result(_document(mesh))

@@ -18,11 +18,12 @@ if TYPE_CHECKING:
     from daemon.client import _Closing
 
 
-def selected_client(name: str, on_stale: Callable[[float], None], *, checks_level: bool) -> Client:
+def selected_client(name: str, on_stale: Callable[[float], None], unlock_s: float, *, checks_level: bool) -> Client:
     """Return a client that names the mesh before the command's first question or change."""
     mesh = store.load(name)
     output.set_announcement(f"acting on mesh {mesh.name} ({mesh.url})")
-    token = token_from_environment() or mesh.token
+    store.move_to_keyring(mesh, unlock_s)
+    token = token_from_environment() or store.session_token(mesh, unlock_s)
     return MeshClient(mesh, token, on_stale=on_stale, on_change=output.announce, checks_level=checks_level)
 
 

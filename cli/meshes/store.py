@@ -1,4 +1,4 @@
-"""The files in which the CLI remembers meshes. Each holds a session's token, so only its user can read it."""
+"""The files in which the CLI remembers meshes. A session's token is in the system's keyring, or else in the file."""
 
 from __future__ import annotations
 
@@ -9,12 +9,17 @@ import tempfile
 from dataclasses import asdict, field
 from pathlib import Path
 
+from cli import keyring, output
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError, UsageError
 from mesh.text_files import read_text
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,127}")
+_ACCOUNT = re.compile(r"mesh:[a-z0-9._:-]{1,200}")
 FILE_BYTES_MAX = 64 * 1024
+
+MOVE_S = 2.0
+"""The time for moving a token from a file to the keyring, which an ordinary command does in passing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,10 +39,12 @@ class Mesh:
     url: str
     endpoints: list[Endpoint]  # the one that worked last comes first
     user: str = ""
-    token: str = field(default="", repr=False)
+    token: str = field(default="", repr=False)  # if it is in the keyring, "" until `session_token` has read it
     device: str = field(default="", repr=False)  # keeps others' wrong passwords from delaying the next sign-in
     expires_at: str = ""
     learned_at: float = 0.0  # when the nodes were last listed, in Unix time
+    keyring_account: str = ""  # under which the keyring has the token; each session has its own
+    avoids_keyring: bool = False  # the user wants the token in the file
 
 
 def folder() -> Path:
@@ -69,7 +76,12 @@ def load(name: str) -> Mesh:
         if not endpoints:
             raise ValueError("it has no address")
         user, token, device, expires_at = (_text(stored, key) for key in ("user", "token", "device", "expires_at"))
-        return Mesh(name, _text(stored, "url"), endpoints, user, token, device, expires_at, float(stored["learned_at"]))
+        mesh = Mesh(name, _text(stored, "url"), endpoints, user, token, device, expires_at, float(stored["learned_at"]))
+        mesh.keyring_account = _text(stored, "keyring_account") if "keyring_account" in stored else ""
+        mesh.avoids_keyring = stored.get("avoids_keyring") is True
+        if mesh.keyring_account and not _ACCOUNT.fullmatch(mesh.keyring_account):
+            raise ValueError("its keyring account is invalid")
+        return mesh
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
         hint = "delete it, and sign in again with `freecloud auth login --mesh URL`"
         raise DamagedError(f"cannot read {path}", why="it is not a saved sign-in", hint=hint) from error
@@ -88,7 +100,7 @@ def save(mesh: Mesh) -> None:
     descriptor, temporary = tempfile.mkstemp(dir=path.parent, suffix=".new")  # with mode 0600
     try:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            json.dump(asdict(mesh), file, indent=2)
+            json.dump(asdict(mesh) | {"token": _token_in_file(mesh)}, file, indent=2)
             file.flush()
             os.fsync(descriptor)
         Path(temporary).replace(path)
@@ -98,5 +110,56 @@ def save(mesh: Mesh) -> None:
 
 def update(mesh: Mesh) -> None:
     """Save a mesh's addresses, unless another command has signed out or in meanwhile."""
-    if path_of(mesh.name).exists() and load(mesh.name).token == mesh.token:
+    if _is_saved(mesh):
         save(mesh)
+
+
+def _is_saved(mesh: Mesh) -> bool:
+    """Check whether the mesh's file still has this session."""
+    if not path_of(mesh.name).exists():
+        return False
+    saved = load(mesh.name)
+    return (saved.token, saved.keyring_account) == (_token_in_file(mesh), mesh.keyring_account)
+
+
+def _token_in_file(mesh: Mesh) -> str:
+    return "" if mesh.keyring_account else mesh.token
+
+
+def keyring_account_for(mesh: Mesh, unlock_s: float = keyring.UNLOCK_S) -> str:
+    """Put a session's token in the keyring, and return its account. Return "" if it must stay in the file."""
+    account = f"mesh:{mesh.name}:{os.urandom(8).hex()}"
+    return account if mesh.token and not mesh.avoids_keyring and keyring.write(account, mesh.token, unlock_s) else ""
+
+
+def session_token(mesh: Mesh, unlock_s: float = keyring.UNLOCK_S) -> str:
+    """Return the session's token, wherever it is.
+
+    Raises:
+        UsageError: It is in a keyring that cannot be read.
+    """
+    if mesh.keyring_account and not mesh.token:
+        mesh.token = keyring.read(mesh.keyring_account, unlock_s)
+        if not mesh.token:
+            raise UsageError(
+                f"cannot read the token of mesh {mesh.name} from the keyring",
+                why="the keyring is locked, has lost it, or is out of reach, as under cron or SSH",
+                hint=f"unlock it, set FREECLOUD_TOKEN_FILE, or run `freecloud auth login --mesh {mesh.url} "
+                f"--name {mesh.name} --no-keyring`",
+            )
+    return mesh.token
+
+
+def move_to_keyring(mesh: Mesh, unlock_s: float) -> None:
+    """Move a token that is still in the file, if this machine has a keyring now."""
+    if mesh.keyring_account or not os.access(folder(), os.W_OK):
+        return
+    if not (account := keyring_account_for(mesh, min(MOVE_S, unlock_s))):
+        return
+    if not _is_saved(mesh):  # another command was quicker
+        keyring.remove(account)
+        return
+    mesh.keyring_account = account
+    save(mesh)
+    hint = f"to use it under cron or SSH, run `freecloud auth login --mesh {mesh.name} --no-keyring`"
+    output.note(f"moved the token of mesh {mesh.name} from its file to the keyring; {hint}")

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 NAMES = ", ".join(PROVIDERS)
 PROVIDER_FLAGS = ("token", "workspace", "no_rotate", "client_id", "no_browser")
-MESH_FLAGS = ("name", "user", "password_stdin", "code", "node_id")
+MESH_FLAGS = ("name", "user", "password_stdin", "code", "node_id", "no_keyring")
 
 
 def add_verbs(place: Any) -> None:
@@ -52,6 +52,9 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--password-stdin", action="store_true", help="read the password from the first line of stdin")
     group.add_argument("--code", help="code from the authenticator app (default: ask, if the account needs one)")
     group.add_argument("--node-id", metavar="ID", help="id of the node at the URL, if no authority has certified it")
+    group.add_argument(
+        "--no-keyring", action="store_true", help="keep the token in a file, for cron jobs and SSH sessions"
+    )
 
 
 def _for_mesh(options: argparse.Namespace, verb_name: str) -> int | None:

@@ -13,13 +13,13 @@ from cli.options import client_of
 from cli.project.env_file import read_env_files
 from daemon.client import segment
 from mesh.errors import UsageError
+from scheduler.manifest.masking import HIDDEN
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App, ReleaseDetails, Releases, Setting, SettingsPlan
 
 SHOWN_DEFAULTS = ("resources.cpu", "resources.memory", "resources.disk")
 ORIGINS = {"manifest": "app.yaml"}
-HIDDEN = "(hidden)"
 COMMIT_DIGITS = 12
 DIGEST_CHARACTERS = len("sha256:") + 12
 
@@ -51,8 +51,6 @@ def set_settings(options: argparse.Namespace) -> int:
         if not key or not equals:  # not quoted, because it may be the rest of a variable's value
             hint = 'quote a value that has spaces, as in command="python app.py"'
             raise UsageError(f"setting {place} does not have the form KEY=VALUE", hint=hint)
-        if key in values:
-            raise UsageError(f"{key} is given twice")
         values[key] = value
     secrets = read_env_files([Path(name) for name in options.env_file or ()])
     request = {

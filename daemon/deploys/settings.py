@@ -23,6 +23,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, OutcomeUnknown, UsageError
 from scheduler.detached_data import detached_data
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.masking import refuse_masked
 from scheduler.manifest.settings import VARIABLE
 
 if TYPE_CHECKING:
@@ -124,6 +125,7 @@ async def _first_draft(services: AppComponents, caller: Caller, request: Setting
     require_mounts(services, draft)
     name = draft.manifest.name
     if request.secrets:
+        refuse_masked(request.secrets)
         check_may_have_secrets(name, draft.manifest)
     store = app_secrets_of(services)
     known = {*store.read(name), *store.pending(name)}  # a removal that is pending can be asked for again

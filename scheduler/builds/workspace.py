@@ -22,6 +22,7 @@ from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_
 from scheduler.builds.store import AppBuilds, venv_is_ready
 from scheduler.builds.toolchain import Restore, Toolchain
 from scheduler.manifest.manifest import Resources
+from scheduler.manifest.masking import HIDDEN, masked_setting, masked_text
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import LogPosition
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
@@ -191,6 +192,7 @@ class Workspace:
         self.node.link(self.programs)
         self._settings.load(os.environ, self.node)
         hidden = [value for name, value in self.secret_values.items() if name not in NOT_SECRET]
+        hidden += [value for name, value in self.plan.environment if masked_setting(f"env.{name}", value) == HIDDEN]
         self.log.hide([*self._settings.credentials, *hidden])
         if self.owner is not None:
             os.chown(builds.cache, uid, uid)
@@ -265,7 +267,7 @@ class Workspace:
         started = trio.current_time()
         launch = self._launch(command, self._environment(variables, path), readable, writable)
         self.log.recent.clear()
-        self.log.note(STEP_BEGIN + title)
+        self.log.note(STEP_BEGIN + masked_text(title))
         while self._settings.notes:
             self.log.note(self._settings.notes.pop(0))
         try:

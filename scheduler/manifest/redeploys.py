@@ -10,6 +10,7 @@ from consensus.ledger.records import Release
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.flat_yaml import flatten, unflatten
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.masking import is_masked, masked_text
 from scheduler.manifest.servers import SERVERS
 
 DATA_KEYS = ("database", "bucket", "volumes", "mounts", "folders", "secrets", *SERVERS)
@@ -30,6 +31,8 @@ def carried_settings(file: AppYaml, base: Release, stored: Collection[str]) -> d
     if carried.keys() & SERVERS.keys():
         carried |= {key: value for key, value in written.items() if key.startswith("server_variables.")}
     carried |= _data_variables(before, written, flat)
+    if is_masked(command := flat.get("command", "")) and command == masked_text(before.command):
+        carried["command"] = before.command  # detection has kept the command that the node showed it
     has_same_volumes = {each.name for each in before.volumes} <= {each.name for each in detected.volumes}
     if has_same_volumes and not before.discards_files:
         carried.pop("volumes", None)  # render.yaml may change the size or the path of its disk

@@ -24,6 +24,7 @@ from scheduler.manifest.manifest import (
     VolumeSpec,
     show_duration,
 )
+from scheduler.manifest.masking import masked_setting
 from scheduler.manifest.published import host_of, published, show_published
 from scheduler.manifest.servers import SERVERS
 
@@ -45,11 +46,18 @@ class Change:
     old: str | None
     new: str | None
 
+    def masked(self) -> Change:
+        """Return the change as it may be shown."""
+        return Change(self.key, *(value and masked_setting(self.key, value) for value in (self.old, self.new)))
+
     def __str__(self) -> str:
         if self.key.startswith(DIGEST):
             old, new = (digest and digest[:DIGEST_CHARACTERS] for digest in (self.old, self.new))
             return f"{self.key}: {_shown(old)} -> {_shown(new)}"
-        return f"{self.key}: {_shown(self.old)} -> {_shown(self.new)}"
+        masked = self.masked()
+        if masked.old == masked.new:
+            return f"{self.key}: changed"
+        return f"{self.key}: {_shown(masked.old)} -> {_shown(masked.new)}"
 
 
 def settings_of(manifest: Manifest) -> dict[str, str]:

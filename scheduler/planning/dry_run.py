@@ -17,6 +17,7 @@ from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.manifest.masking import masked_text
 from scheduler.planning.eviction import eviction_reason
 from scheduler.planning.handover import stops_first
 from scheduler.planning.model import ClusterView, NodeFacts
@@ -78,7 +79,10 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     first = Step("~", f"release {number} of {name}" + (f" replaces {old.current}" if old else ""))
     notice = scale_notice(old, manifest, before)
     scale = [Step("~", notice)] if notice else []
-    jobs = [Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {job.command}") for job in manifest.cron]
+    jobs = [
+        Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {masked_text(job.command)}")
+        for job in manifest.cron
+    ]
     if view.is_stopped(name):
         return Forecast((first, *scale, Step("~", stopped_notice(name))), ())
     return Forecast((first, *scale, *told.steps, *jobs), told.reasons, told.after)
@@ -105,7 +109,7 @@ def _step_of(entry: Entry, view: ClusterView) -> Step | None:
             return Step("-", f"{replica_id} (release {known.release}) on {view.name_of(known.node)}")
     if isinstance(placed := run_change(entry), PlaceRun):
         command = decode_manifest(view.releases[placed.app, placed.release].manifest).release_command
-        return Step("+", f"the release command on {view.name_of(placed.node)}: {command}")
+        return Step("+", f"the release command on {view.name_of(placed.node)}: {masked_text(command)}")
     return None
 
 

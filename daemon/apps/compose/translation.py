@@ -16,8 +16,6 @@ from daemon.apps.compose.settings import Settings
 from daemon.apps.compose.shared_networks import SharedNetworks
 from daemon.apps.compose.volumes import VolumePlan, parents, project_of
 from daemon.apps.compose.writing import (
-    HIDDEN,
-    is_secret_name,
     manifest_lines,
     may_hold_secret,
     passwords_in,
@@ -29,6 +27,7 @@ from mesh.port_keys import show_port
 from scheduler.images.config import ImageConfig
 from scheduler.manifest.manifest import AppKind, Manifest
 from scheduler.manifest.manifest_reader import parse
+from scheduler.manifest.masking import HIDDEN, is_secret_name
 from scheduler.manifest.published import published
 
 _FIRST_KEYS = ("name", "project", "image", "dockerfile", "kind", "replicas", "entrypoint", "command", "release_command")

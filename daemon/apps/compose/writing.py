@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from daemon.apps.compose.environment import PLAIN_VARIABLES
 from daemon.apps.compose.nodes import Node
+from scheduler.manifest.masking import HIDDEN, is_secret_name, masked_text
 from scheduler.manifest.yaml_writer import flow_list, quoted
 
-HIDDEN = "(hidden)"
 COMMANDS = ("command", "entrypoint", "release_command")
 
 Line = tuple[str, Node]
@@ -18,9 +18,6 @@ Path = tuple[str, ...]
 
 _PLAIN = re.compile(r"(?:[A-Za-z/_][\w./@+=:-]*(?<!:)|[0-9][0-9.]*(?:m?s|[KMG]i)|0|[1-9][0-9]*)", re.ASCII)
 _TYPED = re.compile(r"true|false|yes|no|on|off|null", re.IGNORECASE)
-_SECRET_NAME = re.compile(
-    r"(PASS|PWD|SECRET|TOKEN|KEY(?![A-Z])|CREDENTIAL|DSN|DATABASE_UR[IL])(?!.*_FILE$)", re.IGNORECASE
-)
 _FLOW_WIDTH = 80
 _PASSWORDS_MAX = 500  # with more, searching would be slow, and every command is hidden
 
@@ -53,14 +50,9 @@ def shown_text(entries: Mapping[str, Node], passwords: Sequence[str]) -> str:
         text = node.shown
         for password in passwords:
             text = text.replace(password, HIDDEN)
-        return text
+        return masked_text(text)
 
     return text_of(list(_mapping(entries, (), shown)))
-
-
-def is_secret_name(name: str) -> bool:
-    """Return whether a variable's name suggests a password."""
-    return bool(_SECRET_NAME.search(name))
 
 
 def may_hold_secret(path: Path) -> bool:

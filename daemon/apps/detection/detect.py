@@ -46,6 +46,7 @@ from daemon.apps.detection.stored_settings import apply_stored
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import DEFAULT_PORT, INFERRED, process_app
+from scheduler.manifest.masking import masked_text
 
 NAME_LENGTH_MAX = 40
 
@@ -306,7 +307,7 @@ def make_draft(project: Project, request: Request) -> Draft:
     if process and process not in files:
         known = f"{' with '.join(dict.fromkeys(files.values()))} has {', '.join(files)}"
         raise UsageError(f"no process type {process!r} to deploy", why=known if files else "no Procfile defines it")
-    if process in commands and not name and commands[process] == request.findings.main_command:
+    if process in commands and not name and masked_text(commands[process]) == request.findings.main_command:
         main = process  # the main app runs it, so it needs no second app
     chosen = process or main
     service = _service(project, blueprint, chosen)

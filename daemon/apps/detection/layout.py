@@ -26,6 +26,7 @@ from daemon.apps.detection.project import PROCFILES, PYTHON_FILES, Draft, Projec
 from daemon.apps.detection.server_files import OTHER_LANGUAGES
 from daemon.apps.detection.service import Service
 from mesh.errors import UsageError
+from scheduler.manifest.masking import masked_text
 from scheduler.runtimes.command import FRONT_PROGRAM
 
 FAN_OUT = re.compile(
@@ -239,7 +240,7 @@ def _entries(project: Project, language: str) -> list[Entry]:
 
 def _only(search: Search, folder: str, entries: Sequence[Entry]) -> Entry:
     """Return the only entry point, or the one that the app runs already."""
-    kept = [entry for entry in entries if search.source.command.endswith(entry.command)]
+    kept = [entry for entry in entries if search.source.command.endswith(masked_text(entry.command))]
     if len(kept := kept or list(entries)) > 1:
         raise SeveralEntries([one._replace(path=posixpath.normpath(f"{folder}/{one.path}")) for one in kept])
     return kept[0]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from daemon.apps.detection.manifest_text import ORDER, Written
 from daemon.apps.detection.project import Draft, Value
+from scheduler.manifest.masking import is_masked
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
@@ -43,7 +44,7 @@ def apply_stored(draft: Draft, stored: Mapping[str, str | None]) -> None:
             if entry in draft.pairs(top) or (not entry and top in draft.choices):
                 removed.append(key)
                 draft.remove(top, entry) if entry else draft.choices.pop(top)
-        elif top in ("env", "volumes") or top not in ORDER:
+        elif top in ("env", "volumes") or top not in ORDER or is_masked(value):
             kept.append(key)
             draft.remove(top, entry) if entry else draft.choices.pop(top, None)
         else:

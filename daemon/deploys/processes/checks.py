@@ -27,6 +27,7 @@ from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.detected_volumes import is_detected
 from scheduler.manifest.drafts import Draft, draft_process
 from scheduler.manifest.manifest import Manifest, Origin, decode_manifest
+from scheduler.manifest.masking import masked_text
 
 FOR_PROCESSES = Caller(Principal("the deploy of its main app", granted(("deploy", "data"))), may_detach_data=True)
 """The deploy of the main app has checked the releases of its processes against its caller's rights and consent."""
@@ -103,7 +104,7 @@ async def plan_processes(
     state, checked = services.ledger.state, await check_processes(services, principal, draft)
     for app, process in checked.drafts.items():
         sign, verb = ("+", "start") if app in checked.new else ("~", "release")
-        steps.append({"sign": sign, "text": f"then {verb} the process {app}: {process.manifest.command}"})
+        steps.append({"sign": sign, "text": f"then {verb} the process {app}: {masked_text(process.manifest.command)}"})
     unlisted = [app for app in process_apps(state, draft.manifest.name) if app not in listed_apps(draft.manifest)]
     running = [app for app in unlisted if not state.runs.is_stopped(app)]
     steps += [{"sign": "-", "text": f"then stop the process {app}, which is no longer listed"} for app in running]

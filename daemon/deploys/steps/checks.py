@@ -16,6 +16,9 @@ from scheduler.manifest.manifest import Manifest
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.masking import refuse_masked
+from scheduler.manifest.settings import settings_of
 
 
 async def check_draft(services: AppComponents, principal: Principal, draft: Draft, *, is_compose: bool = False) -> None:
@@ -31,6 +34,8 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
 
         await check_data_scope(services, principal, draft.manifest, is_compose=is_compose)
     _check_stays_process(services, draft.manifest)
+    before = {} if draft.base is None else settings_of(decode_manifest(draft.base.manifest))
+    refuse_masked({key: value for key, value in settings_of(draft.manifest).items() if value != before.get(key)})
     try:
         await check_domains(services, draft.manifest, draft.text)
     except ManifestError as error:

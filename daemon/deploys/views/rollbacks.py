@@ -8,6 +8,7 @@ from consensus.ledger.records import Release
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.secrets import app_secrets_of
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.masking import masked_setting
 from scheduler.manifest.settings import settings_of
 from scheduler.planning.rollbacks import Return
 
@@ -15,7 +16,7 @@ from scheduler.planning.rollbacks import Return
 def kept_warnings(planned: Return) -> list[str]:
     app, values, warnings = planned.release.app, settings_of(planned.manifest), []
     for key in planned.kept:
-        state = f"stays in force as {values[key]}" if key in values else "stays unset"
+        state = f"stays in force as {masked_setting(key, values[key])}" if key in values else "stays unset"
         warnings.append(f"{key} {state}; `freecloud apps set {app}` changes it")
     return warnings
 

@@ -7,6 +7,7 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.base.clock import wall_ms, when
 from daemon.documents.apps import CronJob, Run
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.masking import masked_text
 from scheduler.planning.model import serving_release
 from scheduler.planning.one_offs import slots_around
 
@@ -19,7 +20,7 @@ def cron_documents(state: LedgerState, name: str) -> list[CronJob]:
         {
             "name": job.name,
             "schedule": job.schedule,
-            "command": job.command,
+            "command": masked_text(job.command),
             "timeout_s": job.timeout_s,
             "next_at": None if is_stopped else when(slots_around(job.schedule, wall_ms() // 60_000)[1] or 0) or None,
         }

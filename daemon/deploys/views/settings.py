@@ -1,4 +1,7 @@
-"""Describes an app's settings, their changes and its releases. Only a caller who may deploy sees variables' values."""
+"""Describes an app's settings, their changes and its releases.
+
+Only a caller who may deploy sees variables' values, and nobody sees those that look secret.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from daemon.deploys.views.apps import commit_details, container_document
 from daemon.documents.apps import ReleaseDetails, ReleaseMark, Setting, SettingChange
 from daemon.web.auth import Principal
 from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, Origin, decode_manifest
+from scheduler.manifest.masking import HIDDEN, masked_setting
 from scheduler.manifest.settings import VARIABLE, Change, changes_between, settings_of
 
 
@@ -23,7 +27,7 @@ def setting_documents(state: LedgerState, name: str, principal: Principal) -> li
     is_detected = DETECTED.search(release.manifest_text)
     settings: list[Setting] = []
     for key, value in settings_of(manifest).items():
-        setting: Setting = {"key": key, "value": None if _is_hidden(key, principal) else value, "origin": "manifest"}
+        setting: Setting = {"key": key, "value": _shown(key, value, principal), "origin": "manifest"}
         if key in stored:
             setting["origin"] = "stored"
         elif value == defaults.get(key):
@@ -109,14 +113,20 @@ def _documents(changes: list[Change], principal: Principal) -> list[SettingChang
         document: SettingChange = {
             "key": change.key,
             "action": "added" if change.old is None else "removed" if change.new is None else "changed",
-            "old": change.old,
-            "new": change.new,
+            "old": _shown(change.key, change.old, principal),
+            "new": _shown(change.key, change.new, principal),
             "text": str(change),
         }
         if _is_hidden(change.key, principal):
-            document |= {"old": None, "new": None, "text": f"{change.key}: {document['action']}"}
+            document["text"] = f"{change.key}: {document['action']}"
         documents.append(document)
     return documents
+
+
+def _shown(key: str, value: str | None, principal: Principal) -> str | None:
+    if value is None or _is_hidden(key, principal) or (masked := masked_setting(key, value)) == HIDDEN:
+        return None
+    return masked
 
 
 def _is_hidden(key: str, principal: Principal) -> bool:

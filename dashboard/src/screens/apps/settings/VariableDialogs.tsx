@@ -23,18 +23,22 @@ interface Props {
   onClose: () => void;
 }
 
+/** What the node shows in place of a password in a value. */
+const HIDDEN = "(hidden)";
+
 const SECRET_HINT = "Otherwise it is stored unencrypted, and everyone who may deploy can read it.";
 
 /** Add a variable, or give `variable` another value. */
 export function VariableDialog({ variable, known, onAdd, onClose }: Props & { variable?: Variable }) {
+  const isHidden = variable !== undefined && (variable.value?.includes(HIDDEN) ?? true);
   const [typedName, setName] = useState(variable?.name ?? "");
-  const [value, setValue] = useState(variable?.value ?? "");
+  const [value, setValue] = useState(isHidden ? "" : (variable?.value ?? ""));
   const [isSecret, setSecret] = useState(variable?.kind === "secret");
   const name = typedName.trim();
   const isValid = VARIABLE_NAME.test(name);
   const exists = !variable && known.some((each) => each.name === name);
-  // The value of a secret is not shown, so saving the form untouched must not empty it.
-  const needsValue = isSecret || variable?.kind === "secret";
+  // A secret or a password is not shown, so saving the form untouched must not empty it.
+  const needsValue = isSecret || isHidden;
   return (
     <FormDialog
       title={variable ? `Edit ${variable.name}` : "Add a variable"}

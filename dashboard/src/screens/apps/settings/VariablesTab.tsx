@@ -116,7 +116,7 @@ function Row({ variable, editor, onOpen }: { variable: Variable; editor: Editor;
         ) : (
           <>
             {change && change !== "added"
-              ? action(`Undo the change of ${name}`, <Undo2 />, () => edit((old) => withUndone(old, current, variable)))
+              ? action(`Undo the change of ${name}`, <Undo2 />, () => edit((old) => withUndone(old, variable)))
               : pending &&
                 action(`Discard the pending change of ${name}`, <Undo2 />, () => onOpen({ kind: "discard", variable }))}
             {change !== "removed" && action(`Edit ${name}`, <Pencil />, () => onOpen({ kind: "set", variable }))}

@@ -73,6 +73,6 @@ test("removing a new variable, or undoing a removal, leaves no change", () => {
   expect(sizeOf(withoutVariable(added, CURRENT, row))).toBe(0);
   for (const variable of KNOWN.slice(0, 2)) {
     const removed = withoutVariable(NO_DRAFT, CURRENT, variable);
-    expect([sizeOf(removed), sizeOf(withUndone(removed, CURRENT, variable))]).toEqual([1, 0]);
+    expect([sizeOf(removed), sizeOf(withUndone(removed, variable))]).toEqual([1, 0]);
   }
 });

@@ -13,7 +13,7 @@ export interface Draft {
 
 export const NO_DRAFT: Draft = { settings: new Map(), secrets: new Map() };
 
-/** The values of an app's current release. A sign-in that may not deploy gets null for variables. */
+/** The values of an app's current release. A variable whose value is hidden has null. */
 export type Current = ReadonlyMap<string, string | null>;
 
 export function currentOf(app: Pick<App, "settings">): Current {

@@ -6,7 +6,7 @@ import type { Secrets } from "@sdk/schema";
 export interface Variable {
   name: string;
   kind: "plain" | "secret" | "shared";
-  /** Undefined for a secret, and for a sign-in that may not see values. */
+  /** Undefined for a secret, and for a value that the node hides. */
   value?: string;
   /** What the draft does to it. */
   change?: "added" | "changed" | "removed";
@@ -62,7 +62,7 @@ export function withoutVariable(draft: Draft, current: Current, { name, kind, ch
 }
 
 /** Drop the draft's change of a variable. */
-export function withUndone(draft: Draft, current: Current, { name, kind }: Variable): Draft {
-  if (kind === "plain") return withSetting(draft, current, VARIABLE + name, current.get(VARIABLE + name) ?? null);
-  return withSecret(draft, name, undefined);
+export function withUndone(draft: Draft, { name, kind }: Variable): Draft {
+  if (kind !== "plain") return withSecret(draft, name, undefined);
+  return { ...draft, settings: new Map([...draft.settings].filter(([key]) => key !== VARIABLE + name)) };
 }

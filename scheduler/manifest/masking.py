@@ -1,0 +1,80 @@
+"""Hides the parts of an app's settings that look secret, wherever a setting is shown. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from mesh.errors import UsageError
+
+HIDDEN = "(hidden)"
+"""Stands for a secret value. A release cannot get a setting that contains it; see `refuse_masked`."""
+
+_SECRET_NAME = re.compile(
+    r"(PASS|PWD|SECRET|TOKEN|KEYS?(?![A-Z])|CREDENTIAL|DSN|DATABASE_UR[IL]|SALT|PEPPER|WEBHOOK|(?<![A-Z])(PW|PAT|AUTH)$)"
+    r"(?!.*[_-]FILE$)",
+    re.IGNORECASE,
+)
+_ADDRESS_NAME = re.compile(r"DSN|DATABASE_UR[IL]", re.IGNORECASE)
+_ADDRESS = re.compile(r"[a-z][\w+.:-]{0,40}://|(sqlite|file):", re.IGNORECASE)
+_SWITCH = re.compile(r"true|false|yes|no|on|off|[01]|", re.IGNORECASE)
+
+_URL_SECRET = re.compile(r"(://[^/\s:@]{0,200}:|https?://(?=[^/\s:@]{1,1000}@))((?!\d{1,5}/)[^\s\"']{1,1000})@")
+"""A URL's password, which may have an unescaped @ or /, or the token that an HTTP URL has in place of a user."""
+
+_VALUE = r"""\\"(?:[^"\\]|\\[^"])*+\\"|"(?:[^"\\]|\\.)*+"|'[^']*+'|(?:[^\s;&"'\\]|\\[^"])++"""
+_NAMED_VALUE = re.compile(
+    r"""(?<![\w.-])(?:(?P<flag>--?[a-z][\w.-]{0,99}+) ++(?!-)|(?P<name>[\w.-]{1,100}+)=|"(?P<key>\w{1,100})": ?)"""
+    rf"(?=(?P<value>{_VALUE}))"
+)
+"""`--password value`, `PASSWORD=value` or `"PASSWORD": "value"`, in a command, a query, a connection string or JSON."""
+
+_WITH_VALUES = re.compile(r"env\..*|command|build|release_command|entrypoint|health\.command|cron|processes|dockerfile")
+"""The settings that hold free text. Others, such as `http.password`, only name a secret."""
+
+_MASKED = re.compile(r"(?:^|[:=/] ?|-\w+ )\(hidden\)")
+
+
+def is_secret_name(name: str) -> bool:
+    """Return whether a variable's name suggests a password."""
+    return bool(_SECRET_NAME.search(name))
+
+
+def masked_setting(key: str, value: str) -> str:
+    """Return a setting's value for display: `HIDDEN` for a secret variable, and otherwise without its secret parts."""
+    if not _WITH_VALUES.fullmatch(key):
+        return value
+    if key.startswith("env.") and _is_secret(key.removeprefix("env."), value):
+        return HIDDEN
+    return masked_text(value)
+
+
+def masked_text(text: str) -> str:
+    """Hide the passwords of URLs, and the values after names that look secret. A reference such as $TOKEN stays."""
+    text = _URL_SECRET.sub(lambda url: url[0] if url[2].startswith("$") else f"{url[1]}{HIDDEN}@", text)
+    parts, end = [], 0
+    for found in _NAMED_VALUE.finditer(text):
+        name, value = found["flag"] or found["name"] or found["key"], found["value"].strip("\\\"'")
+        if found.start() >= end and _is_secret(name, value) and not value.startswith("$"):
+            parts += [text[end : found.start("value")], HIDDEN]
+            end = found.end("value")
+    return "".join(parts) + text[end:]
+
+
+def is_masked(value: str) -> bool:
+    """Check whether a value seems to be a copy of one that was shown masked."""
+    return bool(_MASKED.search(value))
+
+
+def refuse_masked(values: Mapping[str, str]) -> None:
+    """Raise UsageError for a new value that would replace a real secret with its mask."""
+    if masked := [name for name, value in values.items() if is_masked(value)]:
+        why = f"its value contains {HIDDEN}, which stands for a secret that is not shown"
+        raise UsageError(f"cannot set {masked[0]}", why=why, hint="give the whole value, or leave the setting out")
+
+
+def _is_secret(name: str, value: str) -> bool:
+    """Check whether a whole value is secret. Of a database's URL, only the password is."""
+    if _ADDRESS.match(value):
+        name = _ADDRESS_NAME.sub("", name)
+    return is_secret_name(name) and not _SWITCH.fullmatch(value)

@@ -24,7 +24,7 @@ OWN_BYTES = 64 * 1024
 SHARED_BYTES_MAX = 8 << 20
 """Each response may be held up to `OWN_BYTES`, and beyond that all of them share this much."""
 
-CONDITION = "debug-page"
+DEBUG_PAGE = "debug-page"
 CONSOLE, TOOL = "console", "tool"
 
 _PATHS = re.compile(
@@ -71,12 +71,12 @@ class DebugPages:
 
     def conditions(self) -> list[str]:
         """Return "debug-page:APP:FRAMEWORK", for the gossip record, for each app whose page was withheld."""
-        return [f"{CONDITION}:{app}:{framework}" for app, (_, framework) in sorted(self._last.items())]
+        return [f"{DEBUG_PAGE}:{app}:{framework}" for app, (_, framework) in sorted(self._last.items())]
 
 
 def debug_page_warnings(conditions: Iterable[str], apps: Container[str]) -> list[str]:
     """Return a warning for each of these apps that a node's condition names."""
-    named = (each.split(":") for each in conditions if each.startswith(f"{CONDITION}:"))
+    named = (each.split(":") for each in conditions if each.startswith(f"{DEBUG_PAGE}:"))
     found = {parts[1]: parts[2] for parts in named if len(parts) == 3 and parts[1] in apps}
     return [f"{app}: outside visitors got a plain error in place of {_advice(found[app])}" for app in sorted(found)]
 

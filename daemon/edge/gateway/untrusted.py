@@ -79,6 +79,7 @@ class UntrustedGateway:
             ).handle,
             serving=serving,
         )
+        apps.debug_pages = self._ingress.debug_pages.conditions
         refusals.ask_http(self._ingress.http_statistics)
 
     async def run(

@@ -82,6 +82,7 @@ class LocalApps:
         name: str,
         note: Callable[[str, str], None],
     ) -> None:
+        self.debug_pages: Callable[[], list[str]] = list  # a gateway sets it
         self.changes = ChangeSignal()
         """Beats when the orders or the health of a replica change."""
         self.local = LocalReplicas(self._local_port)
@@ -268,6 +269,7 @@ class LocalApps:
             changes=self.changes,
             orders=lambda: self._held.version,
             replicas=self.reports,
+            debug_pages=lambda: self.debug_pages(),
         )
         server.register(AWAIT_REPORT, self._report.answer)
         server.register(OFFER_ORDERS, partial(self._held.take_offer, peers))

@@ -47,6 +47,7 @@ class OwnReport:
         changes: ChangeSignal,
         orders: Callable[[], OrdersVersion],
         replicas: Callable[[], tuple[ReplicaReport, ...]],
+        debug_pages: Callable[[], list[str]] = list,
     ) -> None:
         self._home = home
         self._sandbox = sandbox
@@ -54,6 +55,7 @@ class OwnReport:
         self._changes = changes
         self._orders = orders
         self._replicas = replicas
+        self._debug_pages = debug_pages
         self._presence = Presence.RUNNING
         self._cpu = CpuUse()
         self._programs: tuple[str, ...] = ()
@@ -104,6 +106,7 @@ class OwnReport:
             sandbox=self._sandbox,
             programs=self._programs,
             replicas=self._replicas()[:REPLICAS_MAX],
+            debug_pages=tuple(self._debug_pages()[:REPLICAS_MAX]),
         )
         self._last = report if report == last else replace(report, serial=os.urandom(SERIAL_BYTES))
         return self._last

@@ -24,6 +24,7 @@ from mesh.names import NodeId, Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX
+from scheduler.ingress.debug_pages import DEBUG_PAGE
 from scheduler.runtimes.logs import escape_controls
 
 REPLICAS_MAX = 200
@@ -73,6 +74,7 @@ class Report:
     sandbox: str
     programs: tuple[str, ...]
     replicas: tuple[ReplicaReport, ...]
+    debug_pages: tuple[str, ...] = added(31, ())  # see `DebugPages.conditions`
 
 
 @REPORTS.message("untrusted.await-report")
@@ -127,6 +129,7 @@ def record_of(report: Report, member: Member, assignments: Mapping[str, Assignme
                 restarts=min(claim.restarts, RESTARTS_MAX),
                 detail=escape_controls(claim.detail)[:DETAIL_CHARACTERS_MAX],
             )
+    own = tuple(f"{DEBUG_PAGE}:{each.app}:" for each in replicas.values())
     return NodeRecord(
         node_id=member.node_id,
         boot_counter=0,
@@ -148,6 +151,7 @@ def record_of(report: Report, member: Member, assignments: Mapping[str, Assignme
         bundles=(),  # its copy of a source never counts, and is never fetched
         replicas=tuple(replicas.values()),
         programs=report.programs,
+        conditions=tuple(each for each in report.debug_pages if each.startswith(own)),
     )
 
 

@@ -74,6 +74,16 @@ def test_a_report_counts_only_for_the_replicas_assigned_to_its_node():
     assert (kept.detail.isprintable(), len(kept.detail), record.bundles) == (True, 120, ())
 
 
+def test_a_report_names_the_debug_pages_of_its_own_apps_only():
+    state = three_members()
+    own = assign(state, OPEN, PLAIN)
+    named = (f"debug-page:{own.app}:django", "debug-page:bank:django", "battery")
+    record = record_of(
+        replace(REPORT, replicas=(claim(own),), debug_pages=named), state.members[PLAIN], state.assignments
+    )
+    assert record.conditions == named[:1]
+
+
 @pytest.mark.parametrize(("level", "stage"), [(0, ReplicaStage.NONE), (30, ReplicaStage.PREPARING)])
 async def test_a_report_has_only_the_fields_that_the_mesh_can_read(tmp_path, level, stage):
     replica = claim(assign(three_members(), OPEN, PLAIN), stage=ReplicaStage.PREPARING)

@@ -39,7 +39,7 @@ def log_in(options: argparse.Namespace) -> int:
     )
     mesh.user, mesh.token, mesh.expires_at = answer["user"], answer["token"], answer["expires_at"]
     mesh.device = answer["device"]
-    mesh.avoids_keyring = options.no_keyring
+    mesh.avoids_keyring |= options.no_keyring
     mesh.keyring_account = store.keyring_account_for(mesh)
     store.save(mesh)
     if previous is not None:
@@ -78,7 +78,7 @@ def _target(options: argparse.Namespace) -> tuple[Mesh, Mesh | None, bytes]:
     endpoint, certificate = _verify(url, options.node_id)
     mesh = Mesh(name, url, [endpoint])
     if previous is not None and previous.url == url:
-        mesh.user, mesh.device = previous.user, previous.device
+        mesh.user, mesh.device, mesh.avoids_keyring = previous.user, previous.device, previous.avoids_keyring
     return mesh, previous, certificate
 
 

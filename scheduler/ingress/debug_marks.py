@@ -92,6 +92,8 @@ FRAMEWORKS = {
             rb'<pre id="traceback">Traceback ',  # CherryPy
             rb"<h2>Traceback <span>\(innermost first\)</span></h2>",  # web.py
             rb"<div class=\"?tracerite",  # Sanic
+            rb"\nTraceback of [\w.-]{1,200} \(most recent call last\):\n",  # Sanic
+            rb'/tornado/web\.py", line \d{1,9}, in _execute\n',
             rb'"frames": ?\[\{"file":',  # Sanic
         ),
     ),
@@ -228,7 +230,7 @@ def _zstd_decoder(search: BodySearch) -> Decoder:
     import zstandard
 
     decompressor = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES_MAX)
-    stream = decompressor.stream_writer(search, write_size=DECODED_BYTES)  # type: ignore[arg-type]
+    stream = decompressor.stream_writer(search, write_size=DECODED_BYTES)
 
     def decode(data: bytes) -> None:
         try:

@@ -19,15 +19,19 @@ _ADDRESS_NAME = re.compile(r"DSN|DATABASE_UR[IL]", re.IGNORECASE)
 _ADDRESS = re.compile(r"[a-z][\w+.:-]{0,40}://|(sqlite|file):", re.IGNORECASE)
 _SWITCH = re.compile(r"true|false|yes|no|on|off|[01]|", re.IGNORECASE)
 
-_URL_SECRET = re.compile(r"(://[^/\s:@]{0,200}:|https?://(?=[^/\s:@]{1,1000}@))((?!\d{1,5}/)[^\s\"']{1,1000})@")
+_URL_SECRET = re.compile(r"""(://[^/\s:@]{0,200}:|https?://(?=[^/\s:@]++@))(?!\d{1,5}/)((?:(?!://)[^\s"'])+)@""")
 """A URL's password, which may have an unescaped @ or /, or the token that an HTTP URL has in place of a user."""
 
-_VALUE = r"""\\"(?:[^"\\]|\\[^"])*+\\"|"(?:[^"\\]|\\.)*+"|'[^']*+'|(?:[^\s;&"'\\]|\\[^"])++"""
-_NAMED_VALUE = re.compile(
-    r"""(?<![\w.-])(?:(?P<flag>--?[a-z][\w.-]{0,99}+) ++(?!-)|(?P<name>[\w.-]{1,100}+)=|"(?P<key>\w{1,100})": ?)"""
-    rf"(?=(?P<value>{_VALUE}))"
+_QUOTES = "\\\"'"
+_VALUE = re.compile(
+    r"""(?!\\?["']?\$)(?:\\"(?:[^"\\]|\\[^"])*+\\"|"(?:[^"\\]|\\.)*+"|'[^']*+'|(?:[^\s;&"'\\]|\\[^"])++)"""
 )
-"""`--password value`, `PASSWORD=value` or `"PASSWORD": "value"`, in a command, a query, a connection string or JSON."""
+"""A word or a quoted string, also inside JSON, unless it starts with a reference such as $TOKEN."""
+
+_NAME = re.compile(
+    r"""(?<![\w.-])(?:(?P<flag>--?[a-z][\w.-]{0,99}+) ++(?!-)|(?P<name>[\w.-]{1,100}+)=|"(?P<key>\w{1,100})": ?)"""
+)
+"""`--password `, `PASSWORD=` or `"PASSWORD": `, in a command, a query, a connection string or JSON."""
 
 _WITH_VALUES = re.compile(r"env\..*|command|build|release_command|entrypoint|health\.command|cron|processes|dockerfile")
 """The settings that hold free text. Others, such as `http.password`, only name a secret."""
@@ -53,11 +57,14 @@ def masked_text(text: str) -> str:
     """Hide the passwords of URLs, and the values after names that look secret. A reference such as $TOKEN stays."""
     text = _URL_SECRET.sub(lambda url: url[0] if url[2].startswith("$") else f"{url[1]}{HIDDEN}@", text)
     parts, end = [], 0
-    for found in _NAMED_VALUE.finditer(text):
-        name, value = found["flag"] or found["name"] or found["key"], found["value"].strip("\\\"'")
-        if found.start() >= end and _is_secret(name, value) and not value.startswith("$"):
-            parts += [text[end : found.start("value")], HIDDEN]
-            end = found.end("value")
+    for found in _NAME.finditer(text):
+        name = found["flag"] or found["name"] or found["key"]
+        start = text[found.end() : found.end() + 50]  # reading each value to its end could take quadratic time
+        if found.start() < end or not _is_secret(name, start.lstrip(_QUOTES)):
+            continue
+        if (value := _VALUE.match(text, found.end())) and _is_secret(name, value[0].strip(_QUOTES)):
+            parts += [text[end : value.start()], HIDDEN]
+            end = value.end()
     return "".join(parts) + text[end:]
 
 

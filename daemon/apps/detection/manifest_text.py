@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 
 from daemon.apps.detection.project import Choice, Value
+from scheduler.manifest.masking import masked_setting, masked_text
 from scheduler.manifest.yaml_writer import flow_list, flow_mapping, quoted
 
 ORDER = (
@@ -30,7 +31,6 @@ _NOT_FOLLOWED = ("listen", "kind", "image", "dockerfile")
 _PLAIN = re.compile(r"(?!(?:null|true|false|yes|no|on|off)$)[a-z](?:[\w ./$&=@()'-]|:(?=\S))*(?<! )", re.I | re.ASCII)
 _PLAIN_ITEM = re.compile(r"(?!null$)[a-z0-9_./][a-z0-9_./-]*", re.I | re.ASCII)
 _PART = re.compile(r"(mongodb|mysql)\.password")  # of `server_variables`
-_SENSITIVE = re.compile(r"SECRET|PASS|TOKEN|KEY|CREDENTIAL", re.I)
 
 
 class Written(str):
@@ -76,11 +76,10 @@ def shown(value: Value) -> str:
     """Write a value for a terminal or a log, without the passwords that a project's variables may contain."""
     if isinstance(value, dict):
         value = {
-            name: "****"
-            if _SENSITIVE.search(name) and not _PART.fullmatch(text)
-            else re.sub(r"://[^/\s]*@", "://****@", text)
-            for name, text in value.items()
+            name: text if _PART.fullmatch(text) else masked_setting(f"env.{name}", text) for name, text in value.items()
         }
+    elif isinstance(value, str) and (masked := masked_text(value)) != value:
+        value = masked
     return yaml_of(value)
 
 

@@ -184,11 +184,11 @@ def test_values_that_look_secret_are_shown_nowhere_and_keep_their_values(app):
     settings = ("env.DB_PASSWORD=hunter2", "env.QUEUE=amqp://ada:hunter2@queue/", "release_command=true --key hunter2")
     lines = [("set", *settings, "--plan"), ("set", *settings), ("set", "env.DB_PASSWORD=hunter2b"), ("rollback",)]
     lines += [(verb, *form) for verb in ("show", "releases") for form in ((), ("--json",))]
-    printed = [worked(app.apps(*line)) for line in (*lines, ("logs",))]
-    printed += [worked(app.one.run(command)) for command in ("events", "audit", "jobs")]
-    assert [each for each in printed if "hunter2" in each.out + each.err] == []
+    printed = [app.apps(*line) for line in (*lines, ("logs",))]
+    printed += [app.one.run(command) for command in ("events", "audit", "jobs")]
+    assert [each for each in printed if each.status or "hunter2" in each.out + each.err] == []
     assert "env.QUEUE: (not set) -> amqp://ada:(hidden)@queue/" in printed[0].out
     refused = app.apps("set", "env.QUEUE=amqp://ada:(hidden)@other/")
     assert (refused.status, "cannot set env.QUEUE" in refused.err) == (2, True)
-    shown = worked(app.apps("exec", "--", "sh", "-c", "echo $DB_PASSWORD $QUEUE")).out
+    shown = worked(app.apps("exec", "--", "sh", "-c", "echo $DB_PASSWORD $QUEUE"))
     assert shown.split() == ["hunter2", "amqp://ada:hunter2@queue/"]

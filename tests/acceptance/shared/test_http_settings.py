@@ -120,6 +120,6 @@ def test_a_debug_page_is_withheld_and_every_node_warns_of_it(mesh, app, tmp_path
     wait_until("an inside visitor gets the page", lambda: "hunter2" in request(app.third, app.name, "/fail")[2])
     status, _, body = request(app.third, app.name, "/fail", Via="1.1 some-cdn")
     assert (status, json.loads(body)["code"]) == (500, "ingress.withheld")
-    assert "withheld" in worked(app.apps("logs", "--requests")).out
+    assert "withheld" in worked(app.apps("logs", "--requests"))
     for node in (app.third, app.one):
         wait_until("a warning", lambda node=node: "remove `debug=True`" in str(node.status()["warnings"]))

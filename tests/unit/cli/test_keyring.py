@@ -94,7 +94,7 @@ def test_a_keyring_out_of_reach_is_explained_and_can_be_avoided(entries, sent, c
         assert main(LIST) == 0 and sent[-1] == TOKEN.replace("secret", "other")
     assert main([*LOGIN, "--no-keyring"]) == 0 and "may stay valid" in capsys.readouterr().err
     away.rename(entries)
-    assert main(LIST) == 0 and is_in_file()
+    assert main(LOGIN) == main(LIST) == 0 and is_in_file()
 
 
 @pytest.mark.integration

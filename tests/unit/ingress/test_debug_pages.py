@@ -216,7 +216,7 @@ async def test_a_response_to_head_has_no_details_either():
     async with shop_that_sends(500, [(b"x-debug-exception", b"hunter2")], PAGE) as field:
         answer = await send(field, OUTSIDE, method="HEAD")
         assert (answer.status, answer.body, b"x-debug-exception" in answer.headers) == (500, b"", False)
-    async with shop_that_sends(404, HTML, b"missing") as field:
+    async with shop_that_sends(404, [(b"content-length", b"7")], b"missing") as field:
         answer = await send(field, OUTSIDE, method="HEAD")
         assert (answer.status, answer.headers[b"content-length"]) == (404, b"7")
 

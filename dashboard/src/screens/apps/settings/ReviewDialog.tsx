@@ -46,7 +46,7 @@ function Review({ app, draft, onClose }: Props & { draft: Draft }) {
     <>
       <Loadable state={{ data: plan, error: state.error }}>{(loaded) => <Difference plan={loaded} />}</Loadable>
       {isEmpty && <Alert tone="accent">The app has these values already.</Alert>}
-      <Command text={commandOf(app, draft)} className="max-h-32 overflow-y-auto" />
+      {plan && <Command text={commandOf(app, draft, plan.changes)} className="max-h-32 overflow-y-auto" />}
       <DialogFooter>
         <Button variant="outline" onClick={onClose}>
           Keep editing

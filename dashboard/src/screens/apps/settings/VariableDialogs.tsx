@@ -8,6 +8,7 @@ import { Button } from "@/components/ui/button";
 import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
 import { plural } from "@/lib/format";
+import { HIDDEN } from "@/screens/apps/settings/draft";
 import type { Variable } from "@/screens/apps/settings/variables";
 import { parsePasted, VARIABLE_NAME, VARIABLE_NAME_RULE } from "@/screens/deploy/envFile";
 
@@ -22,9 +23,6 @@ interface Props {
   onAdd: (entries: Entry[]) => void;
   onClose: () => void;
 }
-
-/** What the node shows in place of a password in a value. */
-const HIDDEN = "(hidden)";
 
 const SECRET_HINT = "Otherwise it is stored unencrypted, and everyone who may deploy can read it.";
 

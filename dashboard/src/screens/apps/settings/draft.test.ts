@@ -76,3 +76,11 @@ test("removing a new variable, or undoing a removal, leaves no change", () => {
     expect([sizeOf(removed), sizeOf(withUndone(removed, variable))]).toEqual([1, 0]);
   }
 });
+
+test("a hidden value is not sent, survives an undo, and is not in the command", () => {
+  const current = new Map([["env.PASSWORD", null]]);
+  const [variable] = variablesOf("other", current, SECRETS, NO_DRAFT).filter(({ kind }) => kind === "plain");
+  const changed = withSetting(NO_DRAFT, current, "env.PASSWORD", "hunter2");
+  expect(sizeOf(withUndone(changed, variable!))).toBe(0);
+  expect(commandOf("shop", changed, [{ key: "env.PASSWORD", new: null }])).not.toContain("hunter2");
+});

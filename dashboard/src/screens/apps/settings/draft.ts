@@ -1,9 +1,12 @@
 /** Changes to an app that the user has made on the page but not applied yet. */
 
 import { command } from "@/lib/command";
-import type { App } from "@sdk/schema";
+import type { App, SettingChange } from "@sdk/schema";
 
 export const VARIABLE = "env.";
+
+/** What the node shows in place of a value that looks secret, and refuses as a new value. */
+export const HIDDEN = "(hidden)";
 
 /** New values by name. Null removes a setting, a section such as `autoscale`, or a secret. */
 export interface Draft {
@@ -72,12 +75,14 @@ export function requestOf(draft: Draft) {
   return { set: object(set), remove, secrets: object(secrets), remove_secrets };
 }
 
-/** Return the command that does the same. It reads the secrets from a file, so that it shows none. */
-export function commandOf(app: string, draft: Draft): string {
+/** Return the command that does the same. It reads the secrets from a file, and hides what the plan's changes hide. */
+export function commandOf(app: string, draft: Draft, changes: Pick<SettingChange, "key" | "new">[] = []): string {
+  const hidden = new Map(changes.map((change) => [change.key, change.new ?? HIDDEN]));
+  const shown = (key: string, value: string) => (hidden.get(key)?.includes(HIDDEN) ? hidden.get(key) : value);
   const [set, remove] = split(draft.settings);
   const [secrets, removedSecrets] = split(draft.secrets);
   return command(
-    ...["apps", "set", app, ...set.map(([key, value]) => `${key}=${value}`)],
+    ...["apps", "set", app, ...set.map(([key, value]) => `${key}=${shown(key, value)}`)],
     ...remove.flatMap((key) => ["--remove", key]),
     ...(secrets.length > 0 ? ["--env-file", ".env"] : []),
     ...removedSecrets.flatMap((name) => ["--remove-secret", name]),

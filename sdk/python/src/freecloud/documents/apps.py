@@ -122,7 +122,7 @@ class Setting(TypedDict):
     """One setting of a release."""
 
     key: str  # Key in app.yaml, such as resources.memory or env.MODE
-    value: str | None  # As `apps set` takes it; null for a variable unless the caller has the scope deploy
+    value: str | None  # As `apps set` takes it; null if hidden, and a hidden part of it reads (hidden)
     origin: Literal["default", "manifest", "detected", "stored"]  # stored: from `apps set` or the dashboard
 
 
@@ -131,8 +131,8 @@ class SettingChange(TypedDict):
 
     key: str  # Key in app.yaml, such as resources.memory or env.MODE
     action: Literal["added", "changed", "removed"]  # What happens to the setting
-    old: str | None  # Null if it is added, and for a variable unless the caller has the scope deploy
-    new: str | None  # Null if it is removed, and for a variable unless the caller has the scope deploy
+    old: str | None  # Null if it is added or hidden; a hidden part of it reads (hidden)
+    new: str | None  # Null if it is removed or hidden; likewise
     text: str  # The change in one line
 
 

@@ -10,7 +10,7 @@ class DetectedKey(TypedDict):
     """One key of an app manifest that was guessed from a project's files, with its value and the reason."""
 
     key: str  # Manifest key
-    value: str  # Its value, as YAML; passwords in `env` appear as ****
+    value: str  # Its value, as YAML; what looks secret reads (hidden)
     reason: str  # Why this value was chosen
 
 

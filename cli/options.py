@@ -249,5 +249,5 @@ def add_exposure_flags(group: Any) -> None:
     group.add_argument(
         "--inside",
         metavar="ADDRESS[,...]",
-        help="addresses or ranges whose visitors get every app: also `private` (the default) or `none`",
+        help="addresses or ranges whose visitors get every app: also `private` (the default), `router` or `none`",
     )

@@ -13,6 +13,8 @@ x-environment: &environment
   FREECLOUD_LISTEN: 0.0.0.0:6700
   FREECLOUD_HTTP: 0.0.0.0:6780
   FREECLOUD_INGRESS: 0.0.0.0:6781
+  # The host's browser comes from Docker's gateway. Remove `router` if you publish port 6781 beyond 127.0.0.1.
+  FREECLOUD_INSIDE: private,router
   FREECLOUD_SQL: 0.0.0.0:6754
   FREECLOUD_S3: 0.0.0.0:6790
 

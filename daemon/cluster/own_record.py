@@ -15,7 +15,7 @@ from daemon.cluster.level_hold import advertised_level
 from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config, is_loopback
-from daemon.config.exposure import dns_clients, exposure_of, is_ingress_open
+from daemon.config.exposure import exposure_of, is_ingress_open
 from daemon.documents.status import Addresses
 from daemon.local.node_usage import CpuUse
 from daemon.local.shares import ShareWatch
@@ -214,7 +214,7 @@ class OwnRecord:
             shares=self.shares.offered,
             expose=exposure_of(self._config),
             is_ingress_open=is_ingress_open(self._config, self._addresses),
-            is_dns_open=dns_clients(self._config) is None,
+            is_dns_open=self._config.network.is_dns_open,
             https_address=self._addresses.get("https", ""),
             hosts=self._hosts(),
             kept_folders=self._kept_folders(),

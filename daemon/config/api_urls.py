@@ -149,12 +149,6 @@ def machine_addresses(*, ipv6: bool) -> list[str]:
     return [address for address in found if not address.startswith("127.")]
 
 
-def default_routers() -> list[str]:
-    """List the IPv4 addresses of this machine's default gateways."""
-    routes = (line.split() for line in _lines("/proc/net/route")[1:])
-    return [socket.inet_ntoa(struct.pack("=I", int(route[2], 16))) for route in routes if int(route[7], 16) == 0]
-
-
 def _lines(path: str) -> list[str]:
     try:
         return Path(path).read_text(errors="replace").splitlines()

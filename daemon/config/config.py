@@ -41,7 +41,9 @@ PRIVATE_NETWORKS = tuple(
     ipaddress.ip_network(each)
     for each in ("127.0.0.0/8", "::1", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 )
-"""The default of `inside`: loopback, RFC 1918, the shared range that VPNs use (RFC 6598), and RFC 4193."""
+"""Loopback, RFC 1918, the shared range of carriers and VPNs (RFC 6598), and RFC 4193."""
+
+SHARED_NETWORK = ipaddress.ip_network("100.64.0.0/10")
 
 SANDBOXES = ("auto", "bubblewrap", "uid", "landlock", "none")
 
@@ -78,6 +80,23 @@ _UNQUOTED_SIZE = re.compile(r"^[ \t]*[\w.]+[ \t]*=[ \t]*[0-9.]+ ?[kmgt]i?b?\b", 
 
 
 @dataclass(frozen=True, slots=True)
+class InsideSetting:
+    """The value of `inside`, which `daemon.config.inside_addresses` applies."""
+
+    named: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
+    has_private: bool = False
+    has_router: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.named) or self.has_private or self.has_router
+
+    def covers(self, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+        """Check whether an address is in a named or a private range, whatever the machine's routes are."""
+        networks = (*self.named, *PRIVATE_NETWORKS) if self.has_private else self.named
+        return any(address in network for network in networks)
+
+
+@dataclass(frozen=True, slots=True)
 class Config:
     """A node's validated configuration.
 
@@ -101,7 +120,7 @@ class Config:
     unsandboxed: bool = False
     part_time: bool = False  # used only to join; afterwards the cluster state has the role
     trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
-    inside: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] | None = None  # None if it is not set
+    inside: InsideSetting | None = None  # None if it is not set
     domains: DomainSettings = field(default_factory=DomainSettings)
     api: ApiSettings = field(default_factory=ApiSettings)
     network: NetworkSettings = field(default_factory=NetworkSettings)
@@ -280,13 +299,13 @@ def _labels(value: object) -> tuple[tuple[str, str], ...]:
     return tuple(sorted(pairs.items()))
 
 
-def parse_inside(value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:
-    """Read the `inside` setting: `none`, or addresses and ranges, among which `private` stands for the default ones."""
+def parse_inside(value: object) -> InsideSetting:
+    """Read the `inside` setting: `none`, or addresses, ranges and the words `private` and `router`."""
     items = [str(item).strip() for item in (value if isinstance(value, list | tuple) else str(value).split(","))]
     if items == ["none"]:
-        return ()
-    named = _networks("inside", [item for item in items if item != "private"])
-    return (*PRIVATE_NETWORKS, *named) if "private" in items else named
+        return InsideSetting()
+    named = _networks("inside", [item for item in items if item not in ("private", "router")])
+    return InsideSetting(named, has_private="private" in items, has_router="router" in items)
 
 
 def _networks(setting: str, value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:

@@ -51,6 +51,7 @@ from daemon.disk.service import DiskService
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
 from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.machines import list_untrusted_machines
 from daemon.edge.untrusted.order_contents import permitted_replicas
 from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.edge.untrusted.remote_apps import RemoteApps
@@ -206,6 +207,7 @@ class AppServices:
         await self._start_ingress(nursery)
         tasks.start("services", self._shim_server.run)
         tasks.start("ports of other nodes", partial(self._others.run, self._mesh.change_signal))
+        tasks.start("machines of untrusted nodes", partial(list_untrusted_machines, self._core))
         tasks.start("gossip record", self._own.run)
         tasks.start("container trials", partial(self._images.watch_trials, self._own.recheck_containers))
         nursery.start_soon(self._remote_apps.run)
@@ -239,8 +241,8 @@ class AppServices:
         return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
 
     def ingress_notices(self) -> list[str]:
-        mesh = self._mesh
-        return [*gateway_notices(mesh.config, mesh.listeners.addresses), *setting_notices(mesh.config)]
+        config, addresses = self._mesh.config, self._mesh.listeners.addresses
+        return [*gateway_notices(config, addresses), *setting_notices(config, addresses)]
 
     async def start_stores(self, nursery: trio.Nursery) -> None:
         """Start the chunk store and the SQL process, which also run below the minimum feature level."""
@@ -368,6 +370,7 @@ class AppServices:
         addresses, name = mesh.listeners.addresses, member.name if member else mesh.name
         database, s3 = split_address(addresses["sql"])[1], split_address(addresses["s3"])[1]
         limits = mesh.config.limits
+        runtime = ProcessRuntime(sandbox, groups=groups, services_socket=mesh.home.services_socket)
         return Runner(
             RunnerConfig(
                 self._me,
@@ -381,7 +384,7 @@ class AppServices:
             ),
             ledger=mesh.ledger,
             bundles=self._exchange,
-            runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
+            runtime=runtime if probed else RefusingRuntime(),
             sandbox=sandbox,
             folders=folders_under(mesh.home.root),
             open_secrets=with_buckets(self._app_databases.open_secrets, mesh.config, addresses),
@@ -410,6 +413,7 @@ class AppServices:
             headroom=self._headroom,
             shed=self._ingress_refusal,
             rng=mesh.rng,
+            note=mesh.events.add,
         )
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers, self._local)

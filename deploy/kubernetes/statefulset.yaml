@@ -52,6 +52,8 @@ spec:
             - {name: FREECLOUD_LISTEN, value: "0.0.0.0:6700"}
             - {name: FREECLOUD_HTTP, value: "0.0.0.0:6780"}
             - {name: FREECLOUD_INGRESS, value: "0.0.0.0:6781"}
+            # A Service can hide its visitors behind a private address, so private apps need `kubectl port-forward`.
+            - {name: FREECLOUD_INSIDE, value: "127.0.0.1,::1"}
             - {name: FREECLOUD_SQL, value: "0.0.0.0:6754"}
             - {name: FREECLOUD_S3, value: "0.0.0.0:6790"}
           ports:

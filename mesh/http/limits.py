@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from ipaddress import IPv4Network, IPv6Network
-
 from mesh.dataclass import dataclass
+from mesh.http.proxies import Network
 from mesh.loop.descriptors import RESERVED_DESCRIPTORS
 
 KIB = 1024
@@ -74,7 +73,7 @@ class HttpLimits:
     connections_max: int = 10_000
     connections_per_address_max: int = 100  # loopback and trusted proxies are exempt
     visitor_wait_s: float = 30.0  # on a gateway or behind a front, a request's wait while its visitor has that many
-    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* headers are trusted
+    trusted_proxies: tuple[Network, ...] = ()  # their X-Forwarded-* headers are trusted
     gateway: GatewayMode | None = None
     has_front: bool = False  # requests also come through `Via.FRONT`
     reserved_descriptors: int = (

@@ -4,13 +4,23 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable
+from typing import Protocol
 
 from mesh.http.messages import Endpoints, RequestHead, tokens_of
 
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+THIS_MACHINE = ("127.0.0.1", "::1")
+"""The addresses of the owner's own programs, which a proxy on the same machine shares with them."""
 
 
-def plain_address(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+class Network(Protocol):
+    """A set of IP addresses, such as a CIDR range."""
+
+    def __contains__(self, address: Address, /) -> bool: ...
+
+
+def plain_address(address: str) -> Address:
     """Parse an IP address without its zone. A dual-stack listener reports 10.0.0.1 as ::ffff:10.0.0.1.
 
     Raises:

@@ -321,6 +321,7 @@ class Workspace:
             renewal_limit_s=RENEWAL_LIMIT_S,
             entitled=boottime(),
             local_ports=tuple(sorted(settings.local_ports)),
+            is_build=True,
             memory_advice="set resources.memory above that in app.yaml",
         )
 

@@ -62,6 +62,7 @@ def tool_launch(
         local_ports=tuple(local_ports),
         memory_advice="it needs a node with more memory",
         container=kind,
+        is_build=bool(kind.builds),
     )
 
 

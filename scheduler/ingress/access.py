@@ -7,10 +7,11 @@ therefore outside, unless the proxy is trusted and names an inside visitor.
 from __future__ import annotations
 
 from functools import lru_cache
+from time import monotonic
 
 from mesh.http.messages import Endpoints, RequestHead, Via, tokens_of
-from mesh.http.proxies import Network, is_within
-from mesh.http.visitors import HOPS_MAX, hop_address
+from mesh.http.proxies import THIS_MACHINE, Network, is_within, plain_address
+from mesh.http.visitors import HOPS_MAX, hop_address, is_private
 
 FORWARDING_PREFIXES = (b"x-forwarded", b"x-original-forwarded-")
 FORWARDING_HEADERS = frozenset(
@@ -25,6 +26,8 @@ FORWARDING_HEADERS = frozenset(
 CLIENT_HEADERS = frozenset((b"x-real-ip", b"x-client-ip", b"true-client-ip", b"cf-connecting-ip", b"fly-client-ip"))
 """Headers in which a proxy names its client."""
 
+HTTP_PORT = 80
+
 
 class InsideRule:
     """Tells inside visitors from outside ones.
@@ -34,14 +37,17 @@ class InsideRule:
     """
 
     def __init__(self, networks: tuple[Network, ...]) -> None:
-        self._has = lru_cache(maxsize=256)(lambda address: bool(address) and is_within(address, networks))
+        self._cached = lru_cache(maxsize=256)(lambda address, second: bool(address) and is_within(address, networks))
+
+    def _has(self, address: str) -> bool:
+        return self._cached(address, int(monotonic()))  # the networks follow the machine's routes
 
     def admits(self, request: RequestHead, endpoints: Endpoints) -> bool:
         """Check whether a request's visitor is inside. `endpoints` must come from `visitor_endpoints`."""
         if endpoints.via not in (None, Via.PROXY) or endpoints.client is None:
             return False  # an untrusted node or a provider's edge could claim any address
         if not endpoints.visitor:
-            return self._has(endpoints.client[0]) and (endpoints.is_app or not _is_forwarded(request))
+            return self._has(endpoints.client[0]) and (endpoints.is_app or not _is_relayed(request, endpoints))
         # Entries before the visitor's show that it is itself a proxy, which nobody declared.
         hops = tokens_of(request.headers, b"x-forwarded-for")
         earlier = hops[: -len(endpoints.forwarded_for)]
@@ -52,5 +58,23 @@ class InsideRule:
         return is_near and is_confirmed and self._has(endpoints.visitor)
 
 
-def _is_forwarded(request: RequestHead) -> bool:
-    return any(name in FORWARDING_HEADERS or name.startswith(FORWARDING_PREFIXES) for name, _ in request.headers)
+def _is_relayed(request: RequestHead, endpoints: Endpoints) -> bool:
+    """Check whether the peer of a request that names no visitor is a proxy or a tunnel."""
+    if any(name in FORWARDING_HEADERS or name.startswith(FORWARDING_PREFIXES) for name, _ in request.headers):
+        return True
+    if request.http_1_0 and request.header(b"connection") == b"close":  # as nginx forwards by default
+        return True
+    assert endpoints.client is not None
+    port = endpoints.server[1] if endpoints.server else 0
+    return _is_relay(endpoints.client[0], request.host, port, endpoints.is_proxy)
+
+
+@lru_cache(maxsize=256)
+def _is_relay(peer: str, host: bytes, port: int, is_proxy: bool) -> bool:
+    """Check whether a peer that asks this port for this host cannot be the visitor itself."""
+    source = plain_address(peer)
+    if is_proxy:  # the owner shares the address of a local proxy, but opens NAME.localhost at the ingress's own port
+        endings = (b".localhost:%d" % port, b".localhost") if port == HTTP_PORT else (b".localhost:%d" % port,)
+        return not (str(source) in THIS_MACHINE and host.lower().endswith(endings))
+    asked = hop_address(host)
+    return source.is_loopback and bool(asked) and not is_private(asked)  # only a tunnel leads from there to loopback

@@ -19,6 +19,11 @@ GLOBAL_SCOPE = b"00"
 
 def ipv4_hosts() -> list[bytes]:
     """List the addresses of all interfaces but those in 127.0.0.0/8, or raise OSError."""
+    return list(dict.fromkeys(host for _, host in ipv4_interfaces()))
+
+
+def ipv4_interfaces() -> list[tuple[str, bytes]]:
+    """List those addresses, each after the name of its interface, or raise OSError."""
     entries = array("B", bytes(ENTRY_BYTES * ENTRIES_MAX))
     request = array("Q", reversed(entries.buffer_info()))
     sock = _socket.socket(_socket.AF_INET, _socket.SOCK_DGRAM)
@@ -26,8 +31,9 @@ def ipv4_hosts() -> list[bytes]:
         fcntl.ioctl(sock.fileno(), SIOCGIFCONF, request)
     finally:
         sock.close()
-    hosts = (entries[at + 20 : at + 24].tobytes() for at in range(0, request[0], ENTRY_BYTES))
-    return [host for host in dict.fromkeys(hosts) if host[0] != 127]
+    rows = (entries[at : at + ENTRY_BYTES].tobytes() for at in range(0, request[0], ENTRY_BYTES))
+    labelled = ((row[:16].partition(b"\0")[0], row[20:24]) for row in rows if row[20] != 127)
+    return [(label.partition(b":")[0].decode(errors="surrogateescape"), host) for label, host in labelled]
 
 
 def ipv6_hosts() -> list[bytes]:

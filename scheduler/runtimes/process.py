@@ -53,11 +53,18 @@ class ProcessRuntime:
         sandbox: The sandbox level that the probe at startup selected.
         groups: The cgroups that this daemon may create.
         python: The interpreter for the shims, which is the daemon's own.
+        services_socket: Where the daemon carries the connections of builds to other nodes.
     """
 
     def __init__(
-        self, sandbox: Sandbox, *, groups: ControlGroups = NO_CONTROL_GROUPS, python: str = sys.executable
+        self,
+        sandbox: Sandbox,
+        *,
+        groups: ControlGroups = NO_CONTROL_GROUPS,
+        python: str = sys.executable,
+        services_socket: Path | None = None,
     ) -> None:
+        self._services_socket = services_socket
         self._sandbox = sandbox
         self._groups = groups
         self._python = os.path.realpath(python)
@@ -81,6 +88,8 @@ class ProcessRuntime:
         return run
 
     async def start(self, launch: Launch, *, deadline: float) -> ProcessRun:
+        if launch.is_build:
+            launch = replace(launch, services_socket=self._services_socket)
         try:
             return await self._start(launch, deadline)
         except BaseException as error:  # cancelled, too: nobody would know of this run

@@ -118,6 +118,7 @@ class Launch:
     uses: tuple[tuple[str, str], ...] = ()  # host names of the services that it may connect to, each with its app
     services_socket: Path | None = None  # where the daemon answers for those, and for the node's ports
     app: str = ""  # "" for a build or a tool
+    is_build: bool = False  # it runs an app's code, and so is an outside visitor of other nodes
     user: str = ""  # the name from which its uid derives, if that is not `replica_id`
     lock: Path | None = None  # a file that the run keeps locked; it does not start if another run has the lock
     file_bytes_max: int = 0  # the size of one file, if it may exceed `limits.disk_bytes`

@@ -36,16 +36,17 @@ class PortLists:
 
     Args:
         folder: That of the daemon's socket; "" for a run to which no list applies.
+        has_local_udp: False for a build, which gets none of this machine's UDP ports.
     """
 
-    def __init__(self, folder: str) -> None:
-        self._folder = folder
+    def __init__(self, folder: str, has_local_udp: bool = True) -> None:
+        self._folder, self._has_local_udp = folder, bool(folder) and has_local_udp
         self._version: tuple[int, int, int] | None = None
         self._nodes: dict[int, PortsByHost] = {SOCK_STREAM: {}, SOCK_DGRAM: {}}
 
     def open_udp(self) -> tuple[int, ...]:
         """Return the UDP ports of this machine that are open to apps."""
-        words = read_file(f"{self._folder}/{UDP_PORTS_FILE}").split() if self._folder else []
+        words = read_file(f"{self._folder}/{UDP_PORTS_FILE}").split() if self._has_local_udp else []
         return tuple(int(word) for word in words if word.isdigit())
 
     def of_other_nodes(self, kind: int) -> PortsByHost:

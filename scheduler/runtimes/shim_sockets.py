@@ -148,7 +148,7 @@ class SocketBroker:
         self._note = note
         self._bind_number = BIND_NUMBERS[os.uname().machine]
         self._sendto_number = SENDTO_NUMBERS[os.uname().machine]
-        self._lists = PortLists(services_socket.rpartition("/")[0] if app else "")
+        self._lists = PortLists(services_socket.rpartition("/")[0], has_local_udp=bool(app))
         self._node_steps: dict[int, tuple[PortsByHost, bytes]] = {}  # the latest, by socket type
         self._tap: TapGuard | None = None
         self._wrong_ports: set[int] = set()
@@ -351,7 +351,7 @@ class SocketBroker:
         if self._is_internal and not (is_loopback(address) and port in self._local_ports):
             self._refuse(request, name, INTERNAL)
         elif self._lists.is_other_node(SOCK_STREAM, address) and _is_tcp(pid, fd):
-            self._dial(request, pid, fd, name, self._app, port, address, host)
+            self._dial(request, pid, fd, name, self._app or "build", port, address, host)
         elif port in (self._port, RESOLVER) or not _is_tcp(pid, fd):
             return False
         elif not (is_loopback(address) or is_ours(address)):

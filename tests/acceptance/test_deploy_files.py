@@ -266,6 +266,7 @@ def test_the_statefulsets_container_forms_a_mesh_and_returns_from_a_full_stop(po
         if is_new:
             shutil.copytree(write_app(folder), folder / first / "tmp/web")
             ok(cli("deploy", "--manifest", "/tmp/web/app.yaml"))
+            ok(cli("apps", "set", "web", "public=true"))  # only a pod's loopback is inside
             assert ok(cli("dashboard", "--print")).out.startswith("https://localhost:6780/")
         for pod in pods.names:
             wait_until("the app answers", partial(app_is_confined, pods.address(pod), 6781), 180)

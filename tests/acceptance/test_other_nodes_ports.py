@@ -64,7 +64,7 @@ def mesh(machine: Namespace) -> Iterator[Cluster]:
         node = made.add("--listen", f"{HERE}:18700", "--local-ports", f"{LISTED},{LOCAL_UDP}", "--label", "place=here")
         other = made.new_node("n2")
         other.prefix = ("nsenter", f"--net={machine.path}")
-        flags = ("--listen", f"{THERE}:18700", "--ingress", f"[::]:{INGRESS}", "--trusted-proxies", HERE)
+        flags = ("--listen", f"{THERE}:18700", "--ingress", f"[::]:{INGRESS}")
         done = other.join(made.token(), *flags, "--label", "place=there")
         made.nodes.append(other)
         assert done.status == 0, done.err

@@ -11,8 +11,8 @@ from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.cluster.discovery.interfaces import FLOATING_LABEL, Interface, ip_of, list_interfaces
 from daemon.cluster.member_status import observed
-from daemon.config.api_urls import default_routers
 from daemon.config.config import is_loopback, is_unspecified, split_address
+from daemon.config.machine_network import default_routers
 from daemon.documents.ingress import Keepalived
 from daemon.edge.gateway.inspection import HAS_ADDRESS, HasAddress
 from mesh.errors import FailedError, RefusedError, UsageError

@@ -21,7 +21,7 @@ from daemon.apps.ports.publications import Publication, other_port_hint, publica
 from daemon.apps.ports.service import RETRY_S
 from daemon.cluster.core import NodeCore
 from daemon.config.config import split_address
-from daemon.config.exposure import dns_clients, inside_networks, serves_only_public
+from daemon.config.exposure import allow_inside, inside_networks, serves_only_public
 from daemon.config.listeners import BACKLOG, PRIVILEGED_BELOW
 from daemon.config.port_holders import has_resolved_stub
 from mesh.errors import ExhaustedError, FreecloudError
@@ -74,12 +74,12 @@ class Listeners:
         self._report = report
         self._host = split_address(core.addresses["ingress"])[0]
         self._wanted: dict[int, tuple[str, str]] = {}  # the app and the host of each port that this node should open
-        self._inside = inside_networks(core.config)
+        self._inside = inside_networks(core.config, core.events.add)
         self._listed: dict[int, Publication] = {}  # a port that is closing keeps its last entry
         self._open: dict[int, tuple[tuple[str, str], trio.CancelScope, trio.Event]] = {}  # with the app and the host
         self._failures: dict[int, str] = {}
         self._relays: dict[int, DatagramRelay] = {}
-        self._dns_clients = dns_clients(core.config)
+        self._dns_clients = allow_inside(core.config, is_for_dns=True)
         self._has_refused_dns = False
 
     async def run(self) -> None:
@@ -218,7 +218,9 @@ class Listeners:
             return False
         if listed.is_loopback:
             return True
-        if listed.is_dns and self._dns_clients is not None and not is_within(client, self._dns_clients):
+        if listed.is_dns and is_within(client, self._dns_clients):
+            return True
+        if listed.is_dns and not self._core.config.network.is_dns_open:
             if not self._has_refused_dns:
                 cure = "name it in --inside, or start the node with `--expose-dns all`"
                 self._core.events.add(

@@ -7,7 +7,7 @@ from daemon.apps.ports.publications import Publication, publications
 from daemon.apps.ports.service import PublishedPorts
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
-from daemon.config.exposure import dns_clients, exposure_of
+from daemon.config.exposure import exposure_of
 from daemon.deploys.components import AppComponents
 from daemon.documents.apps import PlannedPort, PublishedPort
 from daemon.edge.gateway.urls import gateway_url
@@ -40,7 +40,7 @@ def _document(core: NodeCore, ports: PublishedPorts, key: int, listed: Publicati
         document["address"] = show_published(listed.host, port)
     is_private = not (listed.is_public or listed.is_loopback)
     if member.node_id == core.identity.node_id:
-        expose, is_dns_open = exposure_of(core.config), dns_clients(core.config) is None
+        expose, is_dns_open = exposure_of(core.config), core.config.network.is_dns_open
     else:
         expose, is_dns_open = (seen.record.expose, seen.record.is_dns_open) if seen.record else ("", False)
     if is_private and expose == "public":

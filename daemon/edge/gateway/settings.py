@@ -7,6 +7,7 @@ from dataclasses import replace
 from daemon.config.addresses import is_ip_address
 from daemon.config.config import Config, is_loopback, is_unspecified, split_address
 from daemon.config.exposure import allow_inside, inside_networks
+from daemon.config.inside_addresses import Note
 from daemon.config.serving_limits import for_ingress
 from daemon.documents.status import Addresses
 from mesh.http.limits import GatewayMode
@@ -19,13 +20,13 @@ def is_behind_edge(config: Config, addresses: Addresses) -> bool:
     return config.network.public_url.startswith("https:") and "https" not in addresses
 
 
-def ingress_config(config: Config, addresses: Addresses) -> IngressConfig:
+def ingress_config(config: Config, addresses: Addresses, note: Note | None = None) -> IngressConfig:
     """Return the configuration of the node's ingress.
 
     A hosted node's edge has no fixed address. Unless `trusted_proxies` is set, any private address counts as that edge.
     """
     ingress = for_ingress(config.limits, config.trusted_proxies)
-    ingress = replace(ingress, inside=inside_networks(config), allow_inside=allow_inside(config))
+    ingress = replace(ingress, inside=inside_networks(config, note), allow_inside=allow_inside(config))
     if config.domains.front and "https" in addresses:
         ingress = replace(ingress, http=replace(ingress.http, has_front=True))
     if not config.network.public_url:

@@ -12,6 +12,7 @@ from functools import partial
 from consensus.ledger.ledger import Ledger
 from daemon.base.clock import wall_ms
 from daemon.config.config import Config
+from daemon.config.inside_addresses import Note
 from daemon.documents.status import Addresses
 from daemon.edge.gateway.demand_reports import REPORT_DEMAND, count_report
 from daemon.edge.gateway.endpoints import GatewayEndpoints
@@ -39,10 +40,11 @@ def make_ingress(
     headroom: Headroom,
     shed: Shed,
     rng: random.Random,
+    note: Note,
 ) -> Ingress:
     endpoints = GatewayEndpoints(peers, is_behind_edge=is_behind_edge(config, addresses))
     gateway = endpoints.handle if config.network.public_url else None
-    settings = ingress_config(config, addresses)
+    settings = ingress_config(config, addresses, note)
     ingress = Ingress(settings, upstreams, rng, shed, headroom.is_tight, gateway=gateway)
     register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id), shed)
     server.register(REPORT_DEMAND, partial(count_report, ingress))

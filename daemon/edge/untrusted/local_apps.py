@@ -270,6 +270,7 @@ class LocalApps:
             orders=lambda: self._held.version,
             replicas=self.reports,
             debug_pages=lambda: self.debug_pages(),
+            is_hosted=self._config.hosted,
         )
         server.register(AWAIT_REPORT, self._report.answer)
         server.register(OFFER_ORDERS, partial(self._held.take_offer, peers))

@@ -13,7 +13,7 @@ import trio
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_publish
 from daemon.edge.untrusted.orders import OrdersVersion
-from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Presence, Report
+from daemon.edge.untrusted.reports import HOLD_S, HOSTS_MAX, REPLICAS_MAX, AwaitReport, Presence, Report
 from daemon.local.node_usage import CpuUse
 from daemon.version import VERSION
 from gossip.record import ReplicaReport
@@ -21,6 +21,7 @@ from mesh.added_fields import at_level
 from mesh.rpc.server import Caller
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.runtimes.capacity import node_capacity, node_quota
+from scheduler.runtimes.machine_hosts import ipv4_hosts, ipv6_hosts
 from scheduler.runtimes.sandbox import SandboxLevel
 
 SERIAL_BYTES = 8
@@ -48,7 +49,9 @@ class OwnReport:
         orders: Callable[[], OrdersVersion],
         replicas: Callable[[], tuple[ReplicaReport, ...]],
         debug_pages: Callable[[], list[str]] = list,
+        is_hosted: bool = False,
     ) -> None:
+        self._is_hosted = is_hosted
         self._home = home
         self._sandbox = sandbox
         self._takes_apps = takes_apps
@@ -90,6 +93,13 @@ class OwnReport:
             self._programs = await trio.to_thread.run_sync(visible_programs, rung, self._home)
             self._path_seen = fingerprint
 
+    def _hosts(self) -> tuple[bytes, ...]:
+        """Return the addresses from which this node's apps could visit other nodes."""
+        try:
+            return (*ipv4_hosts()[: HOSTS_MAX // 2], *ipv6_hosts()[: HOSTS_MAX // 2])
+        except OSError:  # the node is out of descriptors, and tries again with the next report
+            return self._last.hosts if self._last else ()
+
     def _current(self) -> Report:
         last, quota = self._last, node_quota()
         capacity = node_capacity(quota)
@@ -107,6 +117,7 @@ class OwnReport:
             programs=self._programs,
             replicas=self._replicas()[:REPLICAS_MAX],
             debug_pages=tuple(self._debug_pages()[:REPLICAS_MAX]),
+            hosts=() if self._is_hosted else self._hosts(),
         )
         self._last = report if report == last else replace(report, serial=os.urandom(SERIAL_BYTES))
         return self._last

@@ -46,7 +46,7 @@ FIRST_CONTACT_S = 30.0
 AWAY_S = 60.0
 """A daemon that was stopped by a signal has this long to come back, as on a trusted node."""
 
-CPUS_MAX, BYTES_MAX, RESTARTS_MAX = 4096, 1 << 60, 1_000_000
+CPUS_MAX, BYTES_MAX, RESTARTS_MAX, HOSTS_MAX = 4096, 1 << 60, 1_000_000, 64
 
 _VERSION = re.compile(r"[0-9A-Za-z.+-]{1,40}")
 _SANDBOX = re.compile(r"[a-z][a-z ,-]{0,59}")
@@ -75,6 +75,7 @@ class Report:
     programs: tuple[str, ...]
     replicas: tuple[ReplicaReport, ...]
     debug_pages: tuple[str, ...] = added(31, ())  # see `DebugPages.conditions`
+    hosts: tuple[bytes, ...] = added(31, ())  # its machine's packed IP addresses; none if it is hosted
 
 
 @REPORTS.message("untrusted.await-report")
@@ -108,6 +109,7 @@ def check_report(report: Report) -> None:
         "load": 0 <= report.load_percent <= 100,
         "sandbox level": _SANDBOX.fullmatch(report.sandbox),
         "list of interpreters": all(map(_PROGRAM.fullmatch, report.programs)),
+        "list of addresses": len(report.hosts) <= HOSTS_MAX and all(len(each) in (4, 16) for each in report.hosts),
         "replica port": all(0 <= each.port <= 65535 for each in report.replicas),
         "restart count": all(each.restarts >= 0 for each in report.replicas),
     }
@@ -152,6 +154,7 @@ def record_of(report: Report, member: Member, assignments: Mapping[str, Assignme
         replicas=tuple(replicas.values()),
         programs=report.programs,
         conditions=tuple(each for each in report.debug_pages if each.startswith(own)),
+        hosts=report.hosts,
     )
 
 

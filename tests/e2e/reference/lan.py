@@ -24,7 +24,7 @@ from tests.e2e.reference.mesh import ANSWER_S, NODES, ReferenceMesh, installed_m
 from tests.e2e.reference.programs import PROGRAMS
 
 WILDCARD = "*.example.com"
-FLAGS = ("--ingress", "[::]:80", "--https", "[::]:443", *FRONT)
+FLAGS = ("--ingress", "[::]:80", "--https", "[::]:443", *FRONT, "--inside", "private,router")
 
 TO_THE_ROUTER = """
 table ip services {{

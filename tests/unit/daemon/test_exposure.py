@@ -1,21 +1,21 @@
 """The settings `expose` and `inside`, what the owner is told about them, and the host in an app's URLs."""
 
-from ipaddress import ip_network
 from types import SimpleNamespace
 
 import pytest
 
 from cli.main import main
 from daemon.config import api_urls
-from daemon.config.config import PRIVATE_NETWORKS, load_config
+from daemon.config.config import load_config
 from daemon.config.exposure import exposure_of, inside_networks, is_ingress_open, setting_notices
 from daemon.config.network_settings import remember_network_settings
 from daemon.edge.gateway import exposure
 from daemon.edge.gateway.settings import gateway_notices
 from mesh.errors import UsageError
+from mesh.http.proxies import is_within
 
 URL = "https://gw.example.com"
-OFFICE = ip_network("203.0.113.0/24")
+LOCAL, OFFICE, LAN = "127.0.0.1", "203.0.113.7", "192.168.213.77"
 ADDRESSES = {"mesh": "127.0.0.1:6700", "http": "127.0.0.1:6780", "ingress": "127.0.0.1:6781", "sql": "127.0.0.1:6754"}
 
 
@@ -25,34 +25,40 @@ def start(home, environment=None, **flags):
     return config
 
 
+def inside_of(config):
+    """Return those of this machine, an office and a LAN that are inside, or None if the node treats all alike."""
+    networks = inside_networks(config)
+    return None if networks is None else [each for each in (LOCAL, OFFICE, LAN) if is_within(each, networks)]
+
+
 @pytest.mark.parametrize(
-    ("flags", "networks", "reported", "notice"),
+    ("flags", "inside", "reported", "notice"),
     [
-        ({}, PRIVATE_NETWORKS, "public", ""),
+        ({}, [LOCAL, LAN], "public", ""),
         ({"expose": "all"}, None, "all", ""),
-        ({"expose": "public"}, PRIVATE_NETWORKS, "public", ""),
-        ({"inside": "private, 203.0.113.9/24"}, (*PRIVATE_NETWORKS, OFFICE), "public", ""),
-        ({"inside": "::ffff:203.0.113.0/120"}, (OFFICE,), "public", "this machine is outside"),
-        ({"inside": "none"}, (), "public", ""),
+        ({"inside": "private, 203.0.113.9/24"}, [LOCAL, OFFICE, LAN], "public", ""),
+        ({"inside": "::ffff:203.0.113.0/120"}, [OFFICE], "public", "this machine is outside"),
+        ({"inside": "none"}, [], "public", ""),
+        ({"trusted_proxies": f"{LOCAL},{LAN}"}, [LOCAL], "public", ""),
+        ({"trusted_proxies": "192.168.0.0/16", "inside": f"private,{LAN}"}, [LOCAL, LAN], "public", ""),
         ({"expose": "all", "inside": "private"}, None, "all", "affects only apps with `http.allow`"),
         ({"public_url": URL, "expose": "public"}, None, "", ""),
         ({"public_url": URL, "expose": "all"}, None, "", "no effect on a gateway"),
-        ({"public_url": URL, "inside": "private"}, PRIVATE_NETWORKS, "public", ""),
+        ({"public_url": URL, "inside": "private"}, [LOCAL, LAN], "public", ""),
     ],
 )
-def test_the_settings_decide_who_is_inside_and_are_remembered(tmp_path, flags, networks, reported, notice):
+def test_the_settings_decide_who_is_inside_and_are_remembered(tmp_path, flags, inside, reported, notice):
     for config in (start(tmp_path, **flags), start(tmp_path)):
-        assert (inside_networks(config), exposure_of(config)) == (networks, reported)
-        assert [notice in each for each in setting_notices(config)] == [True] * bool(notice)
-    assert inside_networks(start(tmp_path, expose="off", inside="off")) == (
-        None if "public_url" in flags else PRIVATE_NETWORKS
-    )
+        assert (inside_of(config), exposure_of(config)) == (inside, reported)
+        assert [notice in each for each in setting_notices(config, ADDRESSES)] == [True] * bool(notice)
+    cleared = dict.fromkeys(("expose", "inside", "public_url", "trusted_proxies"), "off")
+    assert inside_of(start(tmp_path, **cleared)) == [LOCAL, LAN]
 
 
 def test_the_environment_and_the_file_set_them_too(tmp_path):
     (tmp_path / "freecloud.toml").write_text('expose = "public"\ninside = ["203.0.113.0/24"]')
-    assert inside_networks(start(tmp_path)) == (OFFICE,)
-    assert inside_networks(start(tmp_path, {"FREECLOUD_INSIDE": "private"})) == PRIVATE_NETWORKS
+    assert inside_of(start(tmp_path)) == [OFFICE]
+    assert inside_of(start(tmp_path, {"FREECLOUD_INSIDE": "private"})) == [LOCAL, LAN]
     assert exposure_of(start(tmp_path, {"FREECLOUD_EXPOSE": "all"})) == "all"
 
 

@@ -107,7 +107,7 @@ async def test_each_request_on_a_proxys_connection_has_its_own_visitor(taken):  
 @pytest.mark.parametrize(
     ("headers", "is_inside"),
     [
-        ({}, True),
+        ({}, False),
         ({"x_forwarded_for": f"{INSIDE}, 10.0.0.1"}, True),
         ({"x_forwarded_for": "::ffff:192.168.1.2"}, True),
         ({"x_forwarded_for": INSIDE, "x_real_ip": INSIDE}, True),
@@ -136,6 +136,33 @@ async def test_everyone_behind_an_undeclared_proxy_is_outside(header):
             assert (await ask(connection, "/apps/admin/")).status == 200
             assert (await ask(connection, "/apps/admin/", **{header: INSIDE})).status == 404
             assert (await ask(connection, "/apps/shop/", **{header: INSIDE})).status == 200
+
+
+@pytest.mark.parametrize(
+    ("peer", "is_proxy", "host", "is_inside"),
+    [
+        ("127.0.0.1", True, "admin.localhost:6781", True),  # the owner, beside a local proxy
+        ("127.0.0.1", True, "admin.localhost", False),
+        ("127.0.0.1", True, "127.0.0.1:6781", False),
+        ("127.0.0.1", True, "admin.apps.example.com:6781", False),
+        ("10.0.0.1", True, "admin.localhost:6781", False),
+        ("127.0.0.1", False, "127.0.0.1:6781", True),
+        ("127.0.0.1", False, "11.77.1.2:8080", False),  # through `ssh -R`
+    ],
+)
+async def test_a_proxy_or_a_tunnel_that_names_nobody_is_outside(peer, is_proxy, host, is_inside):
+    via = Via.PROXY if is_proxy else None
+    endpoints = Endpoints("http", (peer, 1), ("127.0.0.1", 6781), is_proxy=is_proxy, via=via)
+    async with node_of() as field:
+        assert (await visit_from(field, endpoints, host=host)).status == (200 if is_inside else 404)
+
+
+async def test_nginx_without_headers_is_outside():
+    async with node_of(trusted_proxies=()) as field:
+        for header, status in ((b"Connection: close", b" 404 "), (b"Accept: */*", b" 200 ")):
+            async with await field.connect() as stream:
+                await stream.send_all(b"GET /apps/admin/ HTTP/1.0\r\nHost: 127.0.0.1\r\n%s\r\n\r\n" % header)
+                assert status in await stream.receive_some()
 
 
 async def test_a_direct_visitor_is_judged_by_its_address():

@@ -87,6 +87,29 @@ def test_an_update_keeps_the_settings_and_a_rollback_undoes_a_failed_one(node, t
 
 
 @pytest.mark.nightly
+def test_an_update_stops_a_dropped_service_unless_it_is_used_and_a_rollback_starts_it(node, tmp_path):
+    def clock_runs():
+        return bool(node.client.get("/v1/apps/jotter-clock")["placed"])
+
+    folder = write_entry(tmp_path / "entry")
+    succeed(node, "catalog", "install", "--from", folder)
+    for file, line in (("entry.yaml", "services: [clock.yaml]"), ("app.yaml", "uses: {clock: jotter-clock}")):
+        path = tmp_path / "entry" / file
+        path.write_text(path.read_text().replace(line, ""))
+    succeed(node, "catalog", "install", "--from", folder, "--name", "other")
+    succeed(node, "apps", "set", "other", "uses=[jotter-clock]")
+    plan = printed(node, "update --plan", "jotter", "--from", folder)
+    assert "jotter-clock is no longer in the entry, and stays as it is" in plan["changes"]
+
+    succeed(node, "projects", "rm", "other", "--yes")
+    assert "in the entry, and is stopped" in succeed(node, "catalog", "update", "jotter", "--from", folder).err
+    assert not clock_runs()
+    succeed(node, "projects", "rollback", "jotter", "--yes")
+    assert clock_runs()
+    assert answer(node, "jotter", "/clock")["clock"] == 200
+
+
+@pytest.mark.nightly
 def test_mistakes_and_a_failed_download_leave_nothing_behind(node, tmp_path):
     folder = write_entry(tmp_path / "entry")
     succeed(node, "catalog", "install", "--from", folder)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import cast
 
 import trio
 
+from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, ReleaseState
 from daemon.apps.catalog.entry import is_older
 from daemon.apps.catalog.questions import check_answers, complete_answers
 from daemon.apps.catalog.shipped import shipped_entries
-from daemon.apps.projects.members import members_of
+from daemon.apps.projects.members import current_manifests, members_of
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
 from daemon.deploys.catalog.releases import InstallationReleases
@@ -27,6 +29,7 @@ from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.serving import why_down
+from daemon.deploys.stopping import stop
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.catalog import CatalogLine, CatalogUpdate
 from daemon.documents.projects import ProjectLine
@@ -49,6 +52,7 @@ class CheckedUpdate:
     releases: InstallationReleases
     drafts: dict[str, Draft]
     bundle: str
+    unused: list[str]  # the apps that have left the entry, and get no more fixes
 
 
 async def check_update(
@@ -98,8 +102,19 @@ async def check_update(
         "questions": [question_document(each) for each in asked],
         "detached": detached,
     }
-    plan["changes"] += [f"{app} is no longer in the entry, and stays as it is" for app in members if app not in drafts]
-    return CheckedUpdate(plan, releases, drafts, bundle)
+    dropped = [app for app in members if app not in drafts]
+    unused = [app for app in dropped if releases.is_own(app) and not _is_in_use(state, app, members)]
+    for app in dropped:
+        fate = f"is stopped; `freecloud apps rm {app}` removes it" if app in unused else "stays as it is"
+        plan["changes"].append(f"{app} is no longer in the entry, and {fate}")
+    return CheckedUpdate(plan, releases, drafts, bundle, unused)
+
+
+def _is_in_use(state: LedgerState, app: str, members: Collection[str]) -> bool:
+    """Check whether an app has a published port, or an app outside its installation uses it."""
+    manifests = current_manifests(state)
+    outside = (manifest for name, manifest in manifests.items() if name not in members)
+    return bool(manifests[app].network.publish) or any(app in dict(each.network.uses).values() for each in outside)
 
 
 def _has_failed(app: App) -> bool:
@@ -165,6 +180,7 @@ async def _update(services: AppComponents, checked: CheckedUpdate, report: Proje
         failed = next(app for app in releases.deployments if app not in report.states)
         report.states[failed], is_healthy = ("failed", str(sole_error(error))), False
     if is_healthy:
+        await _stop_unused(services, checked.unused, report)
         try:
             await mark_success(services, name, number)
         except FreecloudError as error:
@@ -182,6 +198,16 @@ async def _update(services: AppComponents, checked: CheckedUpdate, report: Proje
     line = await releases.last_line(report, text, is_healthy=False)
     line["rollback"] = command
     return line
+
+
+async def _stop_unused(services: AppComponents, apps: list[str], report: ProjectReport) -> None:
+    """Stop the apps instead of removing them, so that a rollback can start them again."""
+    for app in (each for each in apps if not services.ledger.state.runs.is_stopped(each)):
+        await report.say("stopping it, because it is no longer in the entry", app)
+        try:
+            await stop(services, app)
+        except FreecloudError as error:
+            report.warn(app, f"it still runs: {error}; run `freecloud apps stop {app}`")
 
 
 async def _save(services: AppComponents, name: str, order: list[str], report: ProjectReport) -> tuple[int, int]:

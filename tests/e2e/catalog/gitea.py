@@ -38,3 +38,24 @@ def check_safe(login):
             "retype": "Str4nger!",
         }
         assert http.post("/user/sign_up", data=form).status_code == 403
+    check_known_holes_are_closed(login)
+
+
+def check_known_holes_are_closed(login):
+    """Org files are not interpreted, and a patch is applied without a three-way merge."""
+    with login.http(auth=(login.user, login.password)) as http:
+        markup = {"Mode": "file", "FilePath": "notes.org", "Text": "* Title <b> & more\ntext"}
+        shown = http.post("/api/v1/markup", json=markup).raise_for_status().text
+        assert shown.strip() == "<pre>* Title &lt;b&gt; &amp; more\ntext</pre>"
+
+        repository = f"/api/v1/repos/{login.user}/patched"
+        http.post("/api/v1/user/repos", json={"name": "patched", "auto_init": True}).raise_for_status()
+        file = {"content": base64.b64encode(b"a\nb\nc\nd\n").decode()}
+        blob = http.post(f"{repository}/contents/f", json=file).raise_for_status().json()["content"]["sha"]
+        head = f"diff --git a/f b/f\nindex {blob}..{'1' * 40} 100644\n--- a/f\n+++ b/f\n@@ -1,4 +1,4 @@\n"
+        patch = {"content": head + "-a\n+A\n b\n c\n d\n", "sha": blob}
+        http.post(f"{repository}/diffpatch", json=patch).raise_for_status()
+        outdated = {"content": head + " a\n b\n c\n-d\n+D\n", "sha": blob}
+        assert "patch does not apply" in http.post(f"{repository}/diffpatch", json=outdated).text
+        assert http.get(f"{repository}/raw/f").text == "A\nb\nc\nd\n"
+        http.delete(repository).raise_for_status()

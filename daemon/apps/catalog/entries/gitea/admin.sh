@@ -1,4 +1,4 @@
-# Applies ADMIN_USER and ADMIN_PASSWORD if they have changed since the last start.
+# Applies ADMIN_USER and ADMIN_PASSWORD if they have changed since the last start, and then ends that user's sign-ins.
 # It uses SQL because Gitea's own command would show the password in the list of processes.
 set -eu
 
@@ -24,7 +24,12 @@ exists=$(echo "SELECT 1 FROM \"user\" WHERE lower_name = :'name'" | sql)
 sql <<'END'
 BEGIN;
 UPDATE "user" SET passwd = crypt($1, gen_salt('bf', 10)), passwd_hash_algo = 'bcrypt', must_change_password = false
-WHERE lower_name = :'name' RETURNING passwd \bind :password \gset
+WHERE lower_name = :'name' RETURNING id, passwd \bind :password \gset
+DELETE FROM session;  -- of all users, because the table does not say whose a session is
+DELETE FROM auth_token WHERE user_id = :id;
+DELETE FROM access_token WHERE uid = :id;
+DELETE FROM oauth2_authorization_code WHERE grant_id IN (SELECT id FROM oauth2_grant WHERE user_id = :id);
+DELETE FROM oauth2_grant WHERE user_id = :id;
 DELETE FROM applied_password;
 INSERT INTO applied_password VALUES (:'name', :'passwd');
 COMMIT;

@@ -7,13 +7,12 @@ env:
   # A variable such as GITEA__mailer__ENABLED overrides that key of app.ini.
 generated_secrets: [ADMIN_PASSWORD]
 database: {engine: postgres}
-uses: {cache: gitea-cache}
 volumes:
   data: {path: data, size: 10Gi}
 resources: {memory: 1Gi, memory_reserved: auto, disk: 4Gi}
 # Each push is one request.
 http: {timeout: 15m, max_body: 4Gi}
-# /api/healthz would restart Gitea whenever the cache or the database is away.
+# /api/healthz would restart Gitea whenever the database is away.
 health: {path: /assets/img/favicon.svg, timeout: 5s}
 # Creating or migrating the tables takes long on a small machine.
 rollout: {deadline: 5m}

@@ -8,6 +8,7 @@ for key in SECRET_KEY JWT_SECRET; do
 done
 
 mkdir -p "$GITEA_CUSTOM/conf"
+install -m 755 git.sh "$GITEA_CUSTOM/git"
 cat app.ini - > "$GITEA_CUSTOM/conf/app.ini" <<END
 [server]
 HTTP_PORT = $PORT
@@ -18,6 +19,8 @@ HOST = $FREECLOUD_DB_HOST:$FREECLOUD_DB_PORT
 NAME = $FREECLOUD_DB_NAME
 USER = $FREECLOUD_DB_USER
 PASSWD = $FREECLOUD_DB_PASSWORD
+[git]
+PATH = $GITEA_CUSTOM/git
 [security]
 SECRET_KEY_URI = file:$PWD/data/SECRET_KEY
 [oauth2]
@@ -26,4 +29,5 @@ END
 env | sed -n 's/^GITEA__\([a-z0-9_]*\)__\([A-Z0-9_]*\)=\(.*\)/[\1]\n\2 = """\3"""/p' >> "$GITEA_CUSTOM/conf/app.ini"
 
 sh admin.sh
+unset ADMIN_PASSWORD
 exec gitea web

@@ -1,6 +1,6 @@
 title: Synapse
 description: A private Matrix chat server for apps such as Element, without federation.
-version: "1.163.2"
+version: "1.167.1"
 homepage: https://element-hq.github.io/synapse/
 license: AGPL-3.0-or-later
 questions:

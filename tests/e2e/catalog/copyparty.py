@@ -24,4 +24,8 @@ def check_safe(login):
                 assert stranger.get(url).status_code in (401, 403)
                 assert "private.txt" not in stranger.get("/?ls").text
                 assert stranger.put("/stranger.txt", content="x").status_code in (401, 403)
+        with login.http() as signed_out:
+            assert {signed_out.get(f"/{number}.txt").status_code for number in range(40)} <= {401, 403}
+        http.put("/private.txt", content="saved again").raise_for_status()  # the household is not banned
+        assert http.get("/private.txt").text == "saved again"
         http.delete(url).raise_for_status()

@@ -1,6 +1,7 @@
 """The catalog's entries, questions and drafts."""
 
 import re
+import subprocess
 from dataclasses import replace
 from importlib.util import find_spec
 
@@ -213,3 +214,12 @@ def test_passwords_differ_and_have_every_kind_of_character():
     passwords = {new_password() for _ in range(200)}
     assert len(passwords) == 200
     assert all(re.fullmatch(r"(?=.*[A-Z])(?=.*[a-z])(?=.*\d)\w{4}(-\w{4}){4}", each) for each in passwords)
+
+
+def test_valkey_names_the_cure_for_a_kernel_with_large_pages(tmp_path):
+    server = tmp_path / "valkey-server"
+    server.write_text("#!/bin/sh\necho '<jemalloc>: Unsupported system page size' >&2\nexit 134\n")
+    server.chmod(0o755)
+    variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", "VALKEY_PASSWORD": "x"}
+    done = subprocess.run(["sh", FOLDER / "valkey/start.sh"], env=variables, capture_output=True, text=True)
+    assert (done.returncode, "kernel=kernel8.img" in done.stderr) == (1, True)

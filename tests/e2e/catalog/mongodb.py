@@ -32,3 +32,5 @@ def check_safe(login):
             server.admin.command("createUser", "stranger", pwd="x", roles=["root"])
     with client(login, username="app", password="wrong") as server, pytest.raises(refused, match="Authentication"):
         server.app.marks.find_one()
+    with client(login, username="app", password=login.password) as server, pytest.raises(refused, match=r"\$where"):
+        server.app.marks.find_one({"$where": "true"})

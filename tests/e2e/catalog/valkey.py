@@ -37,3 +37,6 @@ def read(login, mark):
 def check_safe(login):
     found = replies(login, ("DBSIZE",), ("AUTH", "wrong"), ("AUTH", ""), ("ACL", "SETUSER", "stranger", "on", "nopass"))
     assert [reply.split()[0] for reply in found] == ["-NOAUTH", "-WRONGPASS", "-WRONGPASS", "-NOAUTH"], found
+    loading = (("RESTORE", "key", "0", ""), ("REPLICAOF", "NO", "ONE"), ("ACL", "SETUSER", "default", "+@all"))
+    found = replies(login, ("AUTH", login.password), *loading)
+    assert [reply.split()[0] for reply in found] == ["+OK", "-NOPERM", "-NOPERM", "-NOPERM"], found

@@ -7,6 +7,7 @@ install: requirements.txt
 command: exec python start.py
 env:
   CACHE_MIB: "256"
+  SERVER_JAVASCRIPT: "no"
 generated_secrets: [MONGODB_PASSWORD]
 volumes:
   data: {path: data, size: 10Gi}

@@ -12,4 +12,6 @@ questions:
     default: 256
 sign_in:
   password: MONGODB_PASSWORD
-  note: "An app with `mongodb: {name}` gets its address, mongodb://app:PASSWORD@{name}:27017/app."
+  note: >-
+    An app with `mongodb: {name}` gets its address, mongodb://app:PASSWORD@{name}:27017/app. This version has known security flaws,
+    so do not publish its port, and let only apps that you trust use it.

@@ -15,6 +15,8 @@ SERVER = [
     "--wiredTigerCacheSizeGB", str(int(os.environ["CACHE_MIB"]) / 1024),
     "--setParameter", "diagnosticDataCollectionEnabled=false",
 ]  # fmt: skip
+if os.environ["SERVER_JAVASCRIPT"] != "yes":
+    SERVER.append("--noscripting")  # before 7.0.37, a query with JavaScript can read freed memory (CVE-2026-11933)
 
 
 def set_password():

@@ -12,4 +12,6 @@ questions:
     default: 64
 sign_in:
   password: MYSQL_PASSWORD
-  note: "An app with `mysql: {name}` gets its address, mysql://app:PASSWORD@{name}:3306/app."
+  note: >-
+    An app with `mysql: {name}` gets its address, mysql://app:PASSWORD@{name}:3306/app. This version has known security flaws,
+    so do not publish its port, and let only apps that you trust use it.

@@ -63,4 +63,5 @@ def check_safe(login):
                 assert stranger.get("/sockets/private", headers=WEBSOCKET).status_code == 401
         with login.http() as stranger:
             assert sign_in(stranger, login.user, "wrong").status_code == 403
+            assert stranger.get("/comms", headers=WEBSOCKET).status_code == 101  # the editor then sends its token
         http.delete(f"/flow/{flow}").raise_for_status()

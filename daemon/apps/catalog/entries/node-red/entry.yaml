@@ -1,6 +1,6 @@
 title: Node-RED
 description: Automation that you wire together in the browser, from devices, web services and timers.
-version: "5.0.7"
+version: "5.0.12"
 homepage: https://nodered.org
 license: Apache-2.0
 questions:
@@ -16,4 +16,4 @@ questions:
 sign_in:
   user: ADMIN_USER
   password: ADMIN_PASSWORD
-  note: The flows' HTTP and WebSocket endpoints need the same sign-in; to give them their own password, run `freecloud secrets set ENDPOINT_PASSWORD --app {name}` and `freecloud apps restart {name}`.
+  note: The HTTP and WebSocket endpoints of flows and dashboards need the same sign-in; to give them their own password, run `freecloud secrets set ENDPOINT_PASSWORD --app {name}` and `freecloud apps restart {name}`.

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 
+from daemon.apps.catalog.shipped import shipped_entry
+
 
 @contextmanager
 def session(login, password):
@@ -29,6 +31,12 @@ def read(login, mark):
 
 
 def check_safe(login):
+    with session(login, login.password) as http:
+        page = http.get("/lab").raise_for_status().text
+        assert f'"appVersion": "{shipped_entry("jupyterlab").record.version}"' in page
+        assert '/lab/share/jupyter/lab/static"' in page, "the browser gets the scripts of another version"
+        kernel = http.post("/api/kernels", json={}).raise_for_status().json()["id"]
+        http.delete(f"/api/kernels/{kernel}").raise_for_status()
     for password in ("", "wrong"):
         with session(login, password) as http:
             assert http.get("/lab").headers["location"].startswith("/login")

@@ -1,5 +1,5 @@
 name: actual
-versions: {nodejs: ">=22.9"}
+versions: {nodejs: ">=22.19"}
 # package.json asks for better-sqlite3 13, which contains its binaries; 12 downloads them from GitHub or needs a compiler.
 install: package.json
 # The web app looks for new versions at GitHub. That has only a setting in each browser, so this changes its default.

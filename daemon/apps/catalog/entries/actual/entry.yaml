@@ -1,6 +1,6 @@
 title: Actual Budget
 description: Household budgeting with envelopes, which works offline and keeps your devices in sync.
-version: "26.9.0"
+version: "27.1.0"
 homepage: https://actualbudget.org
 license: MIT
 url_kind: https

@@ -1,6 +1,6 @@
 title: JupyterLab
 description: Python notebooks, an editor and a terminal in the browser.
-version: "4.6.4"
+version: "4.6.7"
 homepage: https://jupyter.org
 license: BSD-3-Clause
 sign_in:

@@ -8,4 +8,8 @@ export XDG_CACHE_HOME="$TMPDIR/cache" JUPYTER_RUNTIME_DIR="$TMPDIR/run" SHELL=/b
 mkdir -p "$HOME/notebooks" "$(python -m site --user-site)"
 
 # With -s the server ignores those packages, so that none of them can keep it from starting.
-exec python -s -m jupyterlab --config="$PWD/settings.py"
+# With -m it takes JupyterLab from the current folder.
+settings=$PWD/settings.py
+export JUPYTERLAB_DIR="$PWD/lab/share/jupyter/lab"
+cd lab
+exec python -s -m jupyterlab --config="$settings"

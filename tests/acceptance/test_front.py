@@ -362,6 +362,26 @@ def test_a_node_installs_caddy_and_does_without_a_udp_port_that_is_taken(tmp_pat
 
 
 @pytest.mark.nightly
+def test_an_early_caddy_serves_no_http3_and_a_restart_replaces_it_with_a_later_one(tmp_path: Path) -> None:
+    def alt_svc() -> str | None:
+        with closing(connect(ca, node)) as connection:
+            connection.request("GET", "/")
+            return connection.getresponse().getheader("alt-svc")
+
+    with one_node(tmp_path, with_caddy("2.11.2")) as (ca, node):
+        front = wait_for_front(node)
+        assert (front["protocols"], is_caddy(ca, node), alt_svc()) == (["HTTP/1.1", "HTTP/2"], True, None)
+        assert "Caddy before 2.11.3" in front["problem"] and front["problem"] in node.status()["warnings"]
+
+        stop_daemon(node)
+        node.environment |= with_caddy("2.11.8")
+        start_daemon(node)
+        wait_until("another Caddy serves", lambda: node.status()["front"]["pid"] not in (None, front["pid"]))
+        assert (is_running(front["pid"]), node.status()["front"]["problem"]) == (False, "")
+        assert alt_svc().startswith("h3=")
+
+
+@pytest.mark.nightly
 def test_a_caddy_that_hangs_is_replaced_and_one_without_a_daemon_ends(tmp_path: Path) -> None:
     with one_node(tmp_path, with_caddy()) as (ca, node):
         hung = wait_for_front(node)["pid"]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import fcntl
 import os
+import subprocess
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
@@ -26,9 +28,25 @@ def install_caddy() -> Path:
         return Path(pool.submit(trio.run, find, "caddy").result().path)  # the caller may be inside an event loop
 
 
-def with_caddy() -> dict[str, str]:
-    """Return the variables with which a node takes this Caddy for the machine's own. Skip the test without one."""
+@cache
+def relabelled_caddy(version: str) -> tempfile.TemporaryDirectory[str]:
+    """Return a folder with a copy of this Caddy that reports another version, of the same length."""
+    program, folder = install_caddy(), tempfile.TemporaryDirectory(prefix="caddy-")
+    own = subprocess.run([program, "version"], capture_output=True, check=True).stdout.split()[0].removeprefix(b"v")
+    assert len(own) == len(version), own
+    copy = Path(folder.name, "caddy")
+    copy.write_bytes(program.read_bytes().replace(own, version.encode()))
+    for path in (copy, copy.parent):
+        path.chmod(0o755)
+    return folder
+
+
+def with_caddy(version: str = "2.11.8") -> dict[str, str]:
+    """Return the variables with which a node takes this Caddy for the machine's own. Skip the test without one.
+
+    It reports the given version, so that the tests of HTTP/3 do not depend on what conda-forge has.
+    """
     try:
-        return {"PATH": f"{install_caddy().parent}:{os.environ['PATH']}", "FREECLOUD_PACKAGE_MIRROR": "none"}
+        return {"PATH": f"{relabelled_caddy(version).name}:{os.environ['PATH']}", "FREECLOUD_PACKAGE_MIRROR": "none"}
     except FreecloudError as error:
         pytest.skip(f"needs Caddy: {error}")

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from contextlib import closing, suppress
+from dataclasses import replace
+from pathlib import Path
 
 import trio
 
 from daemon.apps.domains.service import Domains
 from daemon.apps.packages.channel import Channel
-from daemon.apps.packages.programs import Programs
+from daemon.apps.packages.programs import GOOD_MIN, Programs, Rating, Version, rate, show_version, version_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.config.listeners import trio_listener
@@ -61,7 +64,7 @@ class Front:
         if caddy is not None:
             protocols += ["HTTP/2"] if caddy.udp is None else ["HTTP/2", "HTTP/3"]
             if caddy.udp is None:
-                problem = f"HTTP/3 is off, because UDP {self._core.addresses['https']} failed: {caddy.why_no_udp}"
+                problem = f"HTTP/3 is off, because {caddy.why_no_udp}"
         elif self._problem:
             problem = f"the built-in listener serves HTTPS until a retry of Caddy succeeds: {self._problem}"
         status["front"] = {
@@ -118,9 +121,14 @@ class Front:
         """Serve Caddy's requests until it ends, or stop it when it fails. Return the cause."""
         causes: list[str] = []
 
+        async def renew() -> None:
+            if cause := await self._why_replace(version):
+                causes.append(cause)
+                nursery.cancel_scope.cancel()
+
         async def configure() -> None:
             try:
-                await self._keep_configured(shim.greeting, warm)
+                await self._keep_configured(caddy, warm)
             except FreecloudError as error:
                 causes.append(str(error))
                 nursery.cancel_scope.cancel()
@@ -134,8 +142,12 @@ class Front:
         warm, address = trio.Event(), self._port.getsockname()[:2]
         with closing(shim):
             shim.hold()
-            self._serving = shim.greeting if is_inherited else None
+            version = await _running_version(shim.greeting.pid)
+            caddy = self._limit_protocols(shim.greeting, version)
+            self._serving = caddy if is_inherited else None
             async with trio.open_nursery() as nursery:
+                if is_inherited and rate("caddy", version) is not Rating.GOOD:
+                    nursery.start_soon(renew)
                 nursery.start_soon(accept)
                 nursery.start_soon(configure)
                 causes.append(f"Caddy stopped: {await shim.wait_ended()}")
@@ -144,6 +156,27 @@ class Front:
             self._serve_built_in()
             await trio.to_thread.run_sync(shim.stop)
         return causes[0]
+
+    def _limit_protocols(self, caddy: Greeting, version: Version) -> Greeting:
+        """Leave out the UDP port if this version's HTTP/3 is unsafe, and give the whole reason for its absence."""
+        if caddy.udp is None:
+            return replace(caddy, why_no_udp=f"UDP {self._core.addresses['https']} failed: {caddy.why_no_udp}")
+        if version < GOOD_MIN["caddy"]:
+            why = (
+                f"it lets visitors exhaust the memory of Caddy before {show_version(GOOD_MIN['caddy'])}; "
+                "put a later one in /usr/local/bin, and restart the node"
+            )
+            return replace(caddy, udp=None, why_no_udp=why)
+        return caddy
+
+    async def _why_replace(self, version: Version) -> str:
+        """Look for a better Caddy than the one that an earlier daemon has started. Return "" to keep that one."""
+        try:
+            other = await version_of((await self._programs("caddy")).path, "caddy")
+        except FreecloudError as error:
+            return str(error) if rate("caddy", version) is Rating.UNUSABLE else ""
+        is_better = rate("caddy", other) > rate("caddy", version)
+        return f"Caddy is restarting as version {show_version(other)}" if is_better else ""
 
     async def _warm_up(self) -> None:
         """Wait until the cluster state is current, and each app that has replicas has one that is known to be ready."""
@@ -198,3 +231,14 @@ class Front:
         if self._built_in is None and not self._is_leaving:
             self._built_in, context = trio.CancelScope(), self._domains.certificates.listener_context()
             self._nursery.start_soon(accept, self._built_in)
+
+
+async def _running_version(pid: int) -> Version:
+    """Ask the program of a running Caddy for its version, even if its file has been replaced. () if it is unknown."""
+    if version := await version_of(Path(f"/proc/{pid}/exe"), "caddy"):
+        return version
+    try:  # that link is closed if the file has capabilities
+        arguments = await trio.Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:  # it has ended, which its shim reports
+        return ()
+    return await version_of(Path(os.fsdecode(arguments.partition(b"\0")[0])), "caddy")

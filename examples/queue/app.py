@@ -1,13 +1,12 @@
-import os
-
 from flask import Flask, abort, request
 from jobs import count_words
 from redis import Redis
 from rq import Queue
+from settings import REDIS_HOST, REDIS_PASSWORD
 
 app = Flask(__name__)
 app.config["MAX_CONTENT_LENGTH"] = 64 * 1024
-queue = Queue(connection=Redis.from_url(os.environ["REDIS_URL"]))
+queue = Queue(connection=Redis(REDIS_HOST, password=REDIS_PASSWORD))
 
 
 @app.get("/")

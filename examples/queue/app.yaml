@@ -3,4 +3,4 @@ name: queue
 install: requirements.txt
 command: gunicorn app:app
 uses: [valkey]
-env: {REDIS_URL: "redis://valkey:6379"}
+secrets: [VALKEY_PASSWORD]

@@ -1,6 +1,6 @@
 name: queue-worker
 kind: worker
 install: requirements.txt
-command: rq worker --url $REDIS_URL
+command: rq worker --config settings
 uses: [valkey]
-env: {REDIS_URL: "redis://valkey:6379"}
+secrets: [VALKEY_PASSWORD]

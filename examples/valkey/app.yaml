@@ -3,7 +3,8 @@ name: valkey
 kind: service
 port: 6379
 packages: [valkey-server]
-command: valkey-server valkey.conf --port $PORT
+command: exec sh start.sh
+secrets: [VALKEY_PASSWORD]
 volumes:
   data: {path: data}
 resources: {cpu: 0.5, memory: 256Mi}

@@ -61,6 +61,7 @@ def test_a_worker_behind_one_nat_takes_jobs_from_valkey_behind_another(homes, tm
         status, _, body = a.get("queue", f"/jobs/{job}")
         return status == 200 and json.loads(body)["result"]
 
+    succeed(a.run("secrets", "set", 'VALKEY_PASSWORD=it\'s a "long" one'))
     deploy_at(a, tmp_path, "valkey/app.yaml")
     deploy_at(a, tmp_path, "queue/app.yaml")
     first = enqueue(b"one two three")
@@ -74,4 +75,4 @@ def test_a_worker_behind_one_nat_takes_jobs_from_valkey_behind_another(homes, tm
 
     with proxy(b, "valkey") as opened, b.machine.connect("127.0.0.1", 6379) as connection:
         connection.sendall(b"PING\r\n")
-        assert (opened["address"], connection.recv(7)) == ("127.0.0.1:6379", b"+PONG\r\n")
+        assert (opened["address"], connection.recv(7)) == ("127.0.0.1:6379", b"-NOAUTH")

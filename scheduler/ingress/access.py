@@ -65,16 +65,16 @@ def _is_relayed(request: RequestHead, endpoints: Endpoints) -> bool:
     if request.http_1_0 and request.header(b"connection") == b"close":  # as nginx forwards by default
         return True
     assert endpoints.client is not None
-    port = endpoints.server[1] if endpoints.server else 0
-    return _is_relay(endpoints.client[0], request.host, port, endpoints.is_proxy)
+    return _is_relay(endpoints.client[0], request.host, endpoints.server or ("", 0), endpoints.is_proxy)
 
 
 @lru_cache(maxsize=256)
-def _is_relay(peer: str, host: bytes, port: int, is_proxy: bool) -> bool:
-    """Check whether a peer that asks this port for this host cannot be the visitor itself."""
-    source = plain_address(peer)
+def _is_relay(peer: str, host: bytes, server: tuple[str, int], is_proxy: bool) -> bool:
+    """Check whether a peer that asks this listener for this host cannot be the visitor itself."""
+    address, port = server
     if is_proxy:  # the owner shares the address of a local proxy, but opens NAME.localhost at the ingress's own port
         endings = (b".localhost:%d" % port, b".localhost") if port == HTTP_PORT else (b".localhost:%d" % port,)
-        return not (str(source) in THIS_MACHINE and host.lower().endswith(endings))
+        return not (str(plain_address(peer)) in THIS_MACHINE and host.lower().endswith(endings))
     asked = hop_address(host)
-    return source.is_loopback and bool(asked) and not is_private(asked)  # only a tunnel leads from there to loopback
+    is_elsewhere = bool(asked) and not is_private(asked) and asked != hop_address(address.encode())
+    return is_elsewhere and is_private(peer)  # a tunnel or a NAT leads here from that public address

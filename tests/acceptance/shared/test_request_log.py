@@ -57,6 +57,8 @@ def test_the_requests_of_all_nodes_are_listed_and_followed_and_a_loop_is_found(m
         return [each for each in second.run("doctor", "--json").json["findings"] if "redirect loop" in each["text"]]
 
     assert not loops()
+    worked(app.apps("set", "public=true"))  # the visitors of an undeclared proxy are outside
+    mesh.wait_applied()
     with closing(http.client.HTTPConnection(second.addresses["ingress"], timeout=WAIT_S)) as proxy:
         for _ in range(20):  # as a browser does behind a proxy that ends TLS
             proxy.request("GET", "/login", headers={"Host": f"{app.name}.localhost", "X-Forwarded-Proto": "https"})

@@ -148,6 +148,7 @@ async def test_everyone_behind_an_undeclared_proxy_is_outside(header):
         ("10.0.0.1", True, "admin.localhost:6781", False),
         ("127.0.0.1", False, "127.0.0.1:6781", True),
         ("127.0.0.1", False, "11.77.1.2:8080", False),  # through `ssh -R`
+        ("10.8.0.1", False, "11.77.1.2", False),  # through a VPN server that rewrites addresses
     ],
 )
 async def test_a_proxy_or_a_tunnel_that_names_nobody_is_outside(peer, is_proxy, host, is_inside):

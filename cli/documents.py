@@ -416,6 +416,8 @@ PRINTED: dict[str, Any] = {
     "storage ls": files.ObjectPage,
     "storage cat": ObjectContent,
     "storage share": files.Share,
+    "storage shares": files.SharePage,
+    "storage unshare": files.ShareEnded,
     "storage mv": files.RenameProgress,
     "storage rm": files.ObjectRemoved,
     "storage uploads": uploads.UploadPage,

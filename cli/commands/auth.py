@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING
 
-from cli import output
+from cli import confirmation, dependents, output
 from cli.app_limit import add_app_limit, app_limit, app_limit_text
 from cli.options import about, client_of, duration_ms, verb, verbs
 from cli.providers import login
@@ -36,6 +36,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         inner, "revoke", "revoke an API token or a browser sign-in", revoke_token, "freecloud auth tokens revoke ci"
     )
     about(revoke, "id", "API token", help="token ID or name (see `freecloud auth tokens list`)")
+    confirmation.add_terminal_flags(revoke)
+    dependents.add_flag(revoke)
 
 
 def list_meshes(options: argparse.Namespace) -> int:
@@ -82,7 +84,10 @@ def create_token(options: argparse.Namespace) -> int:
 
 
 def revoke_token(options: argparse.Namespace) -> int:
-    answer: TokenRevoked = client_of(options).delete(f"/v1/tokens/{segment(options.id)}")
+    client = client_of(options)
+    keep = dependents.confirm(options, client, f"Revoke {options.id}?", token=options.id)
+    answer: TokenRevoked = client.delete(f"/v1/tokens/{segment(options.id)}", keep=keep)
+    dependents.report(answer.get("ended", ()))
     if options.json:
         output.result(answer)
     else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING
 
-from cli import confirmation, output
+from cli import confirmation, dependents, output
 from cli.app_limit import add_app_limit, app_limit, app_limit_text
 from cli.options import about, client_of, verb, verbs
 from daemon.client import segment
@@ -24,13 +24,14 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     add.add_argument("--scope", choices=["read", "deploy", "data", "admin"], help="permission to grant")
     add_app_limit(add)
     verb(place, "list", "list users", list_users, "freecloud users list")
-    for word, summary, run, when in (
-        ("remove", "remove a user, with all sessions and tokens", remove_user, "removing"),
-        ("reset", "drop a user's password, codes, sessions and tokens, and print a new link", reset_user, "resetting"),
+    for word, summary, run in (
+        ("remove", "remove a user, with all sessions, tokens, S3 keys and share links", remove_user),
+        ("reset", "drop a user's password, codes, sessions and tokens, and print a new link", reset_user),
     ):
         changing = verb(place, word, summary, run, f"freecloud users {word} ada")
         about(changing, "name", "user", help="the user")
-        confirmation.add_flags(changing, when)
+        confirmation.add_terminal_flags(changing)
+        dependents.add_flag(changing)
     verb(place, "sessions", "list your own sessions and tokens", list_sessions, "freecloud users sessions")
     summary = "end one of your own sessions or tokens"
     end = verb(place, "end-session", summary, end_session, "freecloud users end-session browser-1a2b3c4d")
@@ -46,9 +47,11 @@ def add_user(options: argparse.Namespace) -> int:
 
 def reset_user(options: argparse.Namespace) -> int:
     client = client_of(options)
-    if confirmation.is_wanted(options):
-        confirmation.require(f"Reset {options.name}, and end that user's sessions and tokens?")
-    return _print_link(options, client.post(f"/v1/users/{segment(options.name)}/reset", {}), "reset")
+    question = f"Reset {options.name}, and end that user's sessions and tokens?"
+    keep = dependents.confirm(options, client, question, user=options.name, reset=1)
+    answer: UserLink = client.call("POST", f"/v1/users/{segment(options.name)}/reset", query={"keep": keep}, body={})
+    dependents.report(answer.get("ended", ()))
+    return _print_link(options, answer, "reset")
 
 
 def _print_link(options: argparse.Namespace, answer: UserLink, done: str) -> int:
@@ -64,16 +67,14 @@ def _print_link(options: argparse.Namespace, answer: UserLink, done: str) -> int
 
 def remove_user(options: argparse.Namespace) -> int:
     client = client_of(options)
-    if confirmation.is_wanted(options):
-        confirmation.require(f"Remove the user {options.name}?")
-    answer: UserChanged = client.delete(f"/v1/users/{segment(options.name)}")
+    keep = dependents.confirm(options, client, f"Remove the user {options.name}?", user=options.name)
+    answer: UserChanged = client.delete(f"/v1/users/{segment(options.name)}", keep=keep)
+    dependents.report(answer.get("ended", ()))
     if options.json:
         output.result(answer)
     else:
         output.note(f"removed {answer['name']}, with all sessions and tokens")
-        output.note(
-            f"other changes, such as added users and S3 keys, stay; see `freecloud audit --who {answer['name']}`"
-        )
+        output.note(f"changed settings and passwords that were read stay; see `freecloud audit --who {answer['name']}`")
     return 0
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import confirmation, output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
-from cli.storage import buckets, cdn, keys, public, remotes
+from cli.storage import buckets, cdn, keys, links, public, remotes
 from cli.storage.paths import BUCKET, listed, tell
 from daemon.base.sizes import format_size
 from daemon.client import Client, segment
@@ -68,6 +68,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     about(link, "key", "object", metavar="KEY", help="key of the object")
     link.add_argument("--expires", default="1d", metavar="TIME", help="lifetime of the link, such as 1h (default: 1d)")
     link.add_argument("--version", metavar="VERSION", help="version to share (default: whichever is current)")
+    links.configure(place)
     move = _in_bucket(
         place, "mv", "rename or move objects and folders", move_objects, "freecloud storage mv a.txt old/"
     )
@@ -178,6 +179,8 @@ def share(options: argparse.Namespace) -> int:
     else:
         output.line(answer["url"])
         output.note(f"anyone with this link can read {options.key} until {answer['expires_at']} or a node is removed")
+        if answer.get("id"):
+            output.note(f"to end it sooner, run `freecloud storage unshare {answer['id']}`")
     return 0
 
 

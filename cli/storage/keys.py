@@ -75,11 +75,19 @@ def list_keys(options: argparse.Namespace) -> int:
         output.result(answer)
         return 0
     rows = [
-        [key["access_key_id"], key["name"] or "-", _buckets(key), _access(key), key["app"] or "-", key["created_at"]]
+        [
+            key["access_key_id"],
+            key["name"] or "-",
+            _buckets(key),
+            _access(key),
+            key["app"] or "-",
+            key["created_at"],
+            key.get("created_by") or "-",
+        ]
         for key in answer["keys"]
     ]
     empty = "no access keys; create one with `freecloud storage keys create`"
-    output.table(["id", "name", "buckets", "access", "app", "created"], rows, empty=empty)
+    output.table(["id", "name", "buckets", "access", "app", "created", "by"], rows, empty=empty)
     return 0
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from consensus.ledger.ledger_entries import (
     NO_SECRET,
     ChangeAccount,
+    EndUnlistedLinks,
     OpenSession,
     PutApiToken,
     PutSecret,
@@ -89,6 +90,11 @@ def withdraw_app(facts: Facts, name: str) -> None:
             facts.tokens[token.token_id] = replace(token, scopes=others)
         else:
             del facts.tokens[token.token_id]
+
+
+def end_unlisted_links(facts: Facts, entry: EndUnlistedLinks, context: Context) -> Result:
+    facts.mesh = replace(facts.founded, unlisted_links_ms=0)
+    return done()
 
 
 def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:

@@ -337,6 +337,8 @@ def raise_feature_level(facts: Facts, entry: RaiseFeatureLevel, context: Context
         # `min` keeps this deterministic: a replica restored from a snapshot has its members in another order.
         return refused("feature.behind", f"not every member knows level {entry.level}", min(behind))
     level = max(entry.level, facts.founded.feature_level)
+    if facts.founded.feature_level < 31 <= level:
+        facts.mesh = replace(facts.founded, unlisted_links_ms=context.time_ms)
     facts.mesh = replace(facts.founded, feature_level=level)
     return done(str(level))
 

@@ -183,6 +183,12 @@ class RaiseFeatureLevel:
     level: int
 
 
+@LEDGER.message("ledger.end-unlisted-links", level=31)
+@dataclass(frozen=True, slots=True)
+class EndUnlistedLinks:
+    """End the share links that the mesh signed before it began to store them."""
+
+
 @LEDGER.message("ledger.open-epoch")
 @dataclass(frozen=True, slots=True)
 class OpenEpoch:
@@ -368,6 +374,7 @@ Entry = (
     | RotateKey
     | DropKey
     | RaiseFeatureLevel
+    | EndUnlistedLinks
     | OpenEpoch
     | PutRelease
     | SetApp

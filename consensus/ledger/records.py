@@ -242,3 +242,4 @@ class MeshRecord:
     epoch: int  # changed only by `freecloud recover`
     feature_level: int
     created_ms: int
+    unlisted_links_ms: int = added(31, 0)  # when it began to store share links; 0 if no earlier link works

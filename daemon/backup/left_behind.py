@@ -34,7 +34,7 @@ def left_behind(
         "acme_directories": listed({each.settings.directory for each in node_records(state)} - {""}),
         "invites": sum(len(each.used_by) < each.uses_max for each in invites),
         "sign_ins": sum(is_browser(key) or token.is_session for key, token in state.tokens.items()),
-        "share_links": has_objects,
+        "share_links": has_objects and state.mesh is not None and state.mesh.unlisted_links_ms > 0,
         "host_folders": ", ".join(
             sorted({f"{app.node}:{each.source}" for app in current_manifests(state).values() for each in app.folders})
         ),

@@ -24,7 +24,7 @@ from daemon.deploys.steps.ownership import Claim
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
-from daemon.web.auth import Principal
+from daemon.web.auth import Principal, recorded_maker
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, RefusedError, UsageError
 from mesh.job import Jobs
@@ -105,13 +105,13 @@ async def _deploy(
         nonlocal must_follow, first
         if must_follow and (release := line["release"]):
             must_follow, first, followed = False, release, replace(source, ref=target.branch)
-            await _follow(services, line["app"], followed, request.poll_s, commit, release)
+            await _follow(services, caller, line["app"], followed, request.poll_s, commit, release)
             notice = f"following {target.branch}; `freecloud git show {line['app']}` has the webhook's settings"
             line["output"].append(notice)
         if first and not deployment.joining and line["outcome"] == "healthy" and (last := line["release"] or 0) > first:
             # The leader has seen the first release fail, before the retry on the managed PostgreSQL.
             followed = replace(source, ref=target.branch)
-            await _follow(services, line["app"], followed, request.poll_s, commit, last, "deployed")
+            await _follow(services, caller, line["app"], followed, request.poll_s, commit, last, "deployed")
         await emit(line)
 
     draft = await first_draft(services, caller, deployment)
@@ -129,6 +129,7 @@ def _deployment(source: GitSource, commit: str, prepared: Prepared, *, is_named:
 
 async def _follow(
     services: AppComponents,
+    caller: Caller,
     app: str,
     source: GitSource,
     poll_s: int | None,
@@ -140,6 +141,7 @@ async def _follow(
 
     def make(old: Follow | None) -> Follow:
         made = Follow(source, poll_s or following.POLL_S, mesh_id_of(services), secrets.token_hex(24))
+        made = replace(made, maker=recorded_maker(caller.principal))
         if old is not None and parse_remote(old.source.url).identity == parse_remote(source.url).identity:
             made = replace(made, poll_s=poll_s or old.poll_s, webhook_key=old.webhook_key, claimed=old.claimed)
         return following.with_attempt(made, Attempt(commit, state, wall_ms(), release, release))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
-from daemon.documents.credentials import AccessToken, Scope, Token
+from daemon.documents.credentials import AccessToken, Dependent, Scope, Token
 
 
 class User(TypedDict):
@@ -33,12 +33,14 @@ class UserLink(TypedDict):
     user: User  # The new or reset account
     url: str  # The link; it works once, at any trusted node
     expires_at: str  # Expiry time of the link (ISO 8601, UTC)
+    ended: NotRequired[list[Dependent]]  # What a reset has ended, if anything
 
 
 class UserChanged(TypedDict):
     """The result of removing an account or setting its password."""
 
     name: str  # Name of the user
+    ended: NotRequired[list[Dependent]]  # What a removal has ended, if anything
 
 
 class SignedIn(TypedDict):

@@ -90,10 +90,25 @@ class NewToken(TypedDict):
     token: str  # Secret value, which is shown only once
 
 
+class Dependent(TypedDict):
+    """Access that a user or an API token has set up, and that ends with it unless it is kept."""
+
+    id: str  # Value for `keep`
+    text: str  # What it is
+    end_with: str | None  # If a removal needs a decision about it, the command that ends it; else null
+
+
+class Dependents(TypedDict):
+    """What ends with a user or an API token."""
+
+    dependents: list[Dependent]  # S3 keys, share links by bucket, followed branches and users
+
+
 class TokenRevoked(TypedDict):
     """The result of revoking an API token."""
 
     id: str  # Id of the token
+    ended: NotRequired[list[Dependent]]  # What has ended with it, if anything has
 
 
 class SignInLink(TypedDict):

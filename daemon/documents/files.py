@@ -143,6 +143,33 @@ class Share(TypedDict):
 
     url: str  # URL on this node; the same path works on the other trusted nodes
     expires_at: str  # Expiry time (ISO 8601, UTC)
+    id: str | None  # Id with which it is listed and ended; null for a ticket, and until an upgrade is finished
+
+
+class ListedShare(TypedDict):
+    """A share link, without its secret."""
+
+    id: str  # Its id
+    bucket: str  # Bucket of the object
+    key: str  # Key of the object
+    version: str | None  # Version that it serves; null for the current content
+    created_by: str  # `owner`, or the `user:NAME` and `token:ID` with which it ends
+    created_at: str  # Creation time (ISO 8601, UTC)
+    expires_at: str  # Expiry time (ISO 8601, UTC)
+
+
+class SharePage(TypedDict):
+    """One page of the share links that work."""
+
+    shares: list[ListedShare]  # By bucket and id
+    after: str  # Cursor of the next page; empty on the last one
+    unlisted_before: str | None  # Links from before this time may work without being listed; null if none does
+
+
+class ShareEnded(TypedDict):
+    """A share link that was ended."""
+
+    id: str  # Its id, or `unlisted` for all links that were not listed
 
 
 class HolderState(TypedDict):

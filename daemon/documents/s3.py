@@ -21,6 +21,7 @@ class S3Key(TypedDict):
     buckets: list[str] | None  # Names of the buckets that it may use; null for all buckets
     read_only: bool  # Whether it may only read and list
     app: str | None  # App that gets it through `bucket` in app.yaml; null for a user's key
+    created_by: str | None  # `owner`, or the `user:NAME` and `token:ID` with which it ends; null if unknown
     created_at: str  # Creation time (ISO 8601, UTC)
 
 

@@ -277,7 +277,7 @@ FEATURES = (
     ),
     Feature("versions, renames and uploads", (*versions.OPERATIONS, *renames.OPERATIONS, *uploads.OPERATIONS)),
     Feature("index groups", groups.OPERATIONS, warnings={"index groups": groups.status_warnings}),
-    Feature("share links", shares.OPERATIONS),
+    Feature("share links", shares.OPERATIONS, backup="daemon.backup.rules.share_links"),
     Feature(
         "public buckets",
         cdn.OPERATIONS,

@@ -20,11 +20,15 @@ from daemon.documents.credentials import Scope
 from daemon.web.sign_ins import is_browser
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, RefusedError
+from mesh.levels import GATE
 from mesh.security.auth_throttle import AuthThrottle
 from mesh.security.handshake_limits import source_of
 
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
 IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "read"}, "data": {"data", "read"}}
+
+USER_LABEL, TOKEN_LABEL = "user:", "token:"
+MAKERS_LEVEL = 31
 
 ADDRESSES_REMEMBERED_MAX = 4096
 PAUSE_S_MAX = 60.0
@@ -40,6 +44,7 @@ class Principal:
     apps: tuple[str, ...] = ()  # the only apps that it may see and change; empty if it has no such limit
     processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of their processes, which count as them
     user: str = ""  # the account whose session or token it has; "" for the owner, and for tokens and links of no user
+    is_session: bool = False
 
     @property
     def full_name(self) -> str:
@@ -51,6 +56,14 @@ class Principal:
     def made_by(self) -> str:
         """The id of its token if that is a user's, for the credentials that must end with that user."""
         return self.token_id if self.user else ""
+
+    @property
+    def maker(self) -> str:
+        """The labels of its user and its API token, which are stored with what must end when either does."""
+        labels = [USER_LABEL + self.user] if self.user else []
+        if self.token_id and not self.is_session and not is_browser(self.token_id):
+            labels.append(TOKEN_LABEL + self.token_id)
+        return " ".join(labels) or "owner"
 
     @property
     def apps_in_words(self) -> str:
@@ -65,6 +78,11 @@ class Principal:
             raise RefusedError(
                 f"permission denied for {self.name}", why=f"this operation requires the scope {scope!r}", code="scope"
             )
+
+
+def recorded_maker(principal: Principal) -> str:
+    """Return the maker to store in a JSON record, or "" while nodes of the previous release must read that record."""
+    return principal.maker if GATE.allows(MAKERS_LEVEL) else ""
 
 
 LINK = "link"
@@ -165,7 +183,14 @@ def principal_of(token: ApiToken) -> Principal:
     """Return the caller who holds this API token, session or browser sign-in."""
     kind = "browser" if is_browser(token.token_id) else "token"
     name = f"user {token.user!r}" if token.is_session else f"{kind} {token.name!r}"
-    return Principal(name, granted(tuple(token.scopes)), token.token_id, apps_in(token.scopes), user=token.user)
+    return Principal(
+        name,
+        granted(tuple(token.scopes)),
+        token.token_id,
+        apps_in(token.scopes),
+        user=token.user,
+        is_session=token.is_session,
+    )
 
 
 def apps_in(scopes: Iterable[str]) -> tuple[str, ...]:

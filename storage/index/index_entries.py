@@ -9,7 +9,7 @@ Source: the semantics of conditional writes are HTTP's (RFC 9110 section 13).
 from __future__ import annotations
 
 from enum import Enum
-from typing import TypeVar
+from typing import ClassVar, TypeVar
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
@@ -256,6 +256,54 @@ class ImportVersion:
     content: Content | None  # None for a delete marker
 
 
+@INDEX.message("files.share-link", level=31)
+@dataclass(frozen=True, slots=True)
+class ShareLink:
+    """The index record of a share link."""
+
+    ID_LENGTH: ClassVar[int] = 16
+
+    secret_hash: str  # SHA-256 of the secret in its URL, in hex
+    key: str
+    version: str  # "" for the current content
+    version_ms: int  # the modification time of that version
+    generation: int  # of the bucket's key; a rotation ends the link
+    created_ms: int
+    until_ms: int
+
+    @property
+    def link_id(self) -> str:
+        return self.secret_hash[: self.ID_LENGTH]
+
+
+@FILES.message("files.add-share", level=31)
+@dataclass(frozen=True, slots=True)
+class AddShare:
+    """Store a share link to an existing object, and delete the bucket's expired links."""
+
+    bucket: str
+    bucket_id: str
+    link: ShareLink
+    maker: str  # labels such as `user:ada`, separated by spaces
+
+
+@FILES.message("files.end-share", level=31)
+@dataclass(frozen=True, slots=True)
+class EndShare:
+    bucket: str
+    link_id: str
+
+
+@FILES.message("files.hand-over-shares", level=31)
+@dataclass(frozen=True, slots=True)
+class HandOverShares:
+    """Give the share links whose maker has this label to another maker. If that is "", end them."""
+
+    bucket: str
+    label: str
+    new_maker: str
+
+
 Change = (
     MakeBucket
     | RemoveBucket
@@ -272,6 +320,9 @@ Change = (
     | SetMetadata
     | ChangeUpload
     | ImportVersion
+    | AddShare
+    | EndShare
+    | HandOverShares
 )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from typing import TYPE_CHECKING
 
 from consensus.fsm.sqlite_state import SqliteState
 from mesh.errors import MissingError
@@ -11,6 +12,9 @@ from storage.index.index_buckets import BucketFacts, Buckets
 from storage.index.index_entries import StoredObject, Version, VersionRecord
 from storage.index.index_expiry import OLD_KEPT_MAX, is_due
 from storage.index.index_objects import ObjectTables, Page
+
+if TYPE_CHECKING:
+    from storage.index.index_shares import ShareTables
 
 
 class IndexReader:
@@ -100,6 +104,17 @@ class IndexReader:
     def weight(self) -> int:
         """The part of `weight_max` that is in use."""
         return self._buckets.weight
+
+    @property
+    def has_shares(self) -> bool:
+        """Whether the index has ever had a share link, and so has the table for them."""
+        return self._state.row("SELECT 1 FROM sqlite_schema WHERE name = 'shares'") is not None
+
+    @property
+    def shares(self) -> ShareTables:
+        from storage.index.index_shares import ShareTables
+
+        return ShareTables(self._state, self)
 
     @property
     def has_uploads(self) -> bool:

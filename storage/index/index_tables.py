@@ -21,11 +21,14 @@ from mesh.errors import ProtocolError, UpgradeNeeded
 from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, change_time_ms, content_problem
 from storage.index.index_entries import (
     FILES,
+    AddShare,
     ChangeUpload,
     DeleteMarker,
     DeleteObject,
     DeleteVersion,
+    EndShare,
     Expire,
+    HandOverShares,
     ImportVersion,
     MakeBucket,
     MakeSystemBucket,
@@ -63,6 +66,7 @@ from storage.index.index_rules import (
     quota_problem,
     too_many,
     unmet_condition,
+    version_name,
     was_removed,
     weight_of,
 )
@@ -185,6 +189,8 @@ class IndexTables(IndexReader):
                 return self._restore(change, context)
             case ChangeUpload():
                 return self.uploads.run(change, context)
+            case AddShare() | EndShare() | HandOverShares():
+                return self.shares.run(change, context)
             case SetMetadata():
                 return self._set_metadata(change, context)
             case ReencryptObject() | ReencryptVersion():
@@ -215,6 +221,8 @@ class IndexTables(IndexReader):
             return not_empty(name, bucket.objects, bucket.old_versions)
         if self.has_uploads:
             self.uploads.clear(bucket)
+        if self.has_shares:
+            self.shares.clear(bucket)
         self._buckets.remove(bucket)
         return done(bucket.bucket_id)
 
@@ -321,6 +329,8 @@ class IndexTables(IndexReader):
         marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, change_time_ms(bucket, context))
         self._archive_current(bucket, change.key)
         self._objects.delete(bucket, change.key)
+        if self.has_shares:
+            self.shares.end_links_to(bucket, change.key)
         if marker is not None:
             self._objects.put_old(bucket, marker, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, marker, objects=-1)
@@ -354,7 +364,12 @@ class IndexTables(IndexReader):
         gone, _ = found
         was_there = self.find(bucket, change.key) is not None
         self._objects.delete_version(bucket, change.key, change.version)
-        is_there = self.find(bucket, change.key) is not None or self._objects.promote_latest(bucket, change.key)
+        stays = self.find(bucket, change.key) is not None
+        if self.has_shares:
+            self.shares.end_links_to(bucket, change.key, version_name(change.version))
+            if not stays:  # the links must not pass to the version that becomes current
+                self.shares.end_links_to(bucket, change.key)
+        is_there = stays or self._objects.promote_latest(bucket, change.key)
         self._buckets.count(bucket, gone, None, objects=is_there - was_there)
         return done()
 

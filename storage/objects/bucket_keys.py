@@ -96,8 +96,8 @@ class Keyring:
         except MissingError as error:
             raise _missing_key_error(bucket) from error
 
-    def for_links(self, bucket: BucketFacts) -> bytes:
-        """Return the key that signs share links. Only the newest is valid, or a removed node could forge links.
+    def for_links(self, bucket: BucketFacts) -> BucketKey:
+        """Return the key of share links. Only the newest is valid, or a removed node could forge links.
 
         Raises:
             UnavailableError: The key is being rotated, or this node does not have it.
@@ -105,7 +105,7 @@ class Keyring:
         key = self._newest(bucket)
         if key is None:
             raise _rotating_error(bucket)
-        return key.key
+        return key
 
     def _newest(self, bucket: BucketFacts) -> BucketKey | None:
         try:

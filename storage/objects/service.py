@@ -67,7 +67,6 @@ from storage.objects.bloom import ReferencedChunks, needed_by
 from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
 from storage.objects.incoming import Upload, peek, streamed, within_quota
 from storage.objects.objects import Emit, Objects, Written, encrypt_inline
-from storage.objects.shares import is_proof, proof_of
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
 
 INLINE_WEIGHT_MAX = WEIGHT_MAX // 4
@@ -525,24 +524,6 @@ class Files:
             return emit(data)
 
         await self.objects.read(stored.content, cipher, count_and_emit, first=first, end=end)
-
-    def share(self, bucket_name: str, key: str, until_ms: int) -> str:
-        """Return the signature of a link to an object. It is valid until `until_ms`, or until the key is rotated.
-
-        Raises:
-            MissingError: There is no such object.
-        """
-        self.find(bucket_name, key)
-        return proof_of(self.keyring.for_links(self.bucket(bucket_name)), key, until_ms)
-
-    def check_share(self, bucket_name: str, key: str, until_ms: int, proof: str) -> None:
-        """Raise RefusedError unless this mesh signed the link. A missing bucket gets the same error."""
-        bucket = None
-        with suppress(MissingError):
-            bucket = self.bucket(bucket_name)
-        if bucket is None or not is_proof(proof, self.keyring.for_links(bucket), key, until_ms):
-            why = "the link was altered, its bucket was deleted, or a node removal revoked it"
-            raise RefusedError("invalid share link", why=why, hint="ask for a new link", code="share.altered")
 
     async def delete(self, bucket_name: str, key: str, if_match: tuple[str, ...] = (), *, deadline: float) -> str:
         """Delete an object and return the version id of its delete marker, or "" if the bucket keeps no versions.

@@ -17,7 +17,6 @@ from storage.index.index_entries import (
 from storage.index.index_rules import no_version, number_of, was_removed
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.service import Files
-from storage.objects.shares import proof_of, version_subject
 
 NUMBER_DIGITS = 19
 """A number with this many digits may not fit in a column."""
@@ -59,12 +58,6 @@ class Versions:
         if not isinstance(record, StoredObject):
             raise error_of(was_removed(key))
         return record
-
-    def share(self, bucket_name: str, key: str, name: str, until_ms: int) -> str:
-        """Return the proof of a link to one version; see `Files.share`. Raises as `find`."""
-        self.find(bucket_name, key, name)
-        link_key = self._files.keyring.for_links(self._files.bucket(bucket_name))
-        return proof_of(link_key, version_subject(key, name), until_ms)
 
     async def restore(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
         """Make an old version current without copying data. The current one is kept if versioning is on.

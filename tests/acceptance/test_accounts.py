@@ -95,7 +95,7 @@ def test_a_removed_admin_cannot_return_by_an_invite_a_link_or_an_open_request(me
     def slow_body() -> Iterator[bytes]:
         yield b'{"value": '
         wait_until("the request has begun", lambda: second.client.get("/v1/audit", search="LATE")["entries"])
-        first.client.delete("/v1/users/leaver")
+        first.client.delete("/v1/users/leaver", keep="user:stays")
         mesh.wait_applied()
         yield b'"x"}'
 

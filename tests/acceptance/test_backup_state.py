@@ -209,7 +209,6 @@ def test_a_missing_label_is_named_and_the_app_starts_once_it_is_set(world: World
     assert "only 0 of 1 replicas are healthy; see `freecloud apps why ssd`" in world.warnings
     assert "the hosted nodes of the old mesh (box) are not restored" in world.warnings
     assert "the labels of the old nodes are not restored (n2 disk=ssd)" in world.warnings
-    assert "any share links of the old mesh do not work here" in world.warnings
     run(new, "nodes", "label", new.name, "disk=ssd")
     assert variable(new, "ssd", "FREECLOUD_RELEASE") == "1"
 

@@ -138,6 +138,8 @@ COMMANDS = (
     "storage ls",
     "storage cat app.yaml",
     "storage share app.yaml --expires 1h",
+    "storage shares",
+    "storage unshare unlisted",
     "storage download app.yaml --to {manifest}.back",
     "storage sync {manifest}.back",
     "storage versioning files on",
@@ -762,6 +764,8 @@ def _files(ask: Asker) -> None:
     assert ask("GET", "/v1/buckets/photos?metadata=true")["objects"][0]["metadata"] == {"place": "sea"}
     url = ask("POST", "/v1/shares", {"bucket": "photos", "key": "one.json", "life_ms": 60_000})["url"]
     assert ask("GET", f"/v1/shared/photos/{url.partition('/v1/shared/photos/')[2]}") == {"taken": "at the sea"}
+    ask("DELETE", f"/v1/shares/{ask('GET', '/v1/shares')['shares'][0]['id']}")
+    ask("GET", "/v1/dependents?user=ada")
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
     ask("POST", "/v1/versions/photos", {"key": "one.json", "version": "null"})
     assert ask("GET", "/v1/backup/files/photos")["versions"][0]["headers"] == {"x-amz-meta-place": "sea"}

@@ -17,9 +17,11 @@ import pytest
 
 from bench.etcd import free_port
 from bench.meshes import scratch
+from daemon.client import Client
 from daemon.config.home import Home
 from tests.e2e.cluster import cluster, freecloud, wait_until
 from tests.e2e.git_server import AUTHOR, TOKEN, git_server
+from tests.e2e.signing_client import origin_of
 from tests.tools.schema_check import misfits_printed
 
 SUBJECT = "Say <b>one</b> \x1b[31m; $(true)"
@@ -494,3 +496,15 @@ def test_a_commit_that_failed_while_following_was_paused_is_reported_as_failed(n
     refused(node, "deploy", repository.url)
     ok(node, "git", "resume", "manual")
     assert "failed" in handled(node, "manual", broken, "failed")["message"]
+
+
+@pytest.mark.nightly
+def test_following_is_paused_when_the_token_that_set_it_up_is_revoked(node, server):
+    repository = server.repository("orphan")
+    commit = repository.commit(site("orphan"))
+    token = node.client.post("/v1/tokens", {"name": "follower", "scopes": ["deploy"], "life_ms": 3_600_000})["token"]
+    client = Client(Path(), node=origin_of(node), token=token)
+    list(client.lines("POST", "/v1/git/deploys", body={"url": repository.url, "follow": True}, timeout=120))
+    handled(node, "orphan", commit, "deployed")
+    assert "ended the automatic deploys of orphan" in node.run("auth", "tokens", "revoke", "follower").err
+    assert "who set it up" in branch(node, "orphan")["paused"]

@@ -119,3 +119,20 @@ def test_a_user_for_one_app_gets_a_page_for_that_app(blank_page, mesh, tmp_path)
     check_phone(page, "app-user")
     node.client.delete("/v1/apps/lone")
     expect(page.get_by_role("heading", name="Sign in to the dashboard")).to_be_visible()
+
+
+@pytest.mark.nightly
+def test_a_removal_shows_the_keys_of_the_user_and_keeps_the_chosen_one(page, mesh):
+    node = mesh.nodes[0]
+    accounts.add_user(node, "leaver", scope="admin")
+    token = accounts.sign_in(node, "leaver").json["token"]
+    for name in ("leavers-laptop", "leavers-backups"):
+        assert request(node, "POST", "/v1/s3/keys", {"name": name, "all_buckets": True}, token=token).status == 200
+    visit(page, "/credentials/users")
+    page.get_by_role("button", name="Remove leaver").click()
+    page.get_by_label("Keep the S3 key leavers-backups").check()
+    check_screen(page, "users-remove")
+    page.get_by_role("dialog").get_by_role("button", name="Remove").click()
+    expect(page.get_by_text("Removed leaver")).to_be_visible()
+    names = [key["name"] for key in node.client.get("/v1/s3/keys")["keys"]]
+    assert "leavers-backups" in names and "leavers-laptop" not in names

@@ -235,6 +235,20 @@ def test_a_file_that_changed_after_it_was_listed_is_not_deleted(page, mesh):
 
 
 @pytest.mark.nightly
+def test_share_links_are_listed_and_ended(page, mesh):
+    node = mesh.nodes[0]
+    _open_bucket(page, node, "links")
+    _choose(page, {"a.html": PAGE})
+    assert _download(page, "a.html")[1] == _share(page, "a.html")
+    page.get_by_role("button", name="Links", exact=True).click()
+    expect(page.get_by_role("button", name="End a.html")).to_have_count(1)
+    check_screen(page, "files-links")
+    page.get_by_role("button", name="End a.html").click()
+    expect(page.get_by_text("This bucket has no share links")).to_be_visible()
+    assert node.client.get("/v1/shares", bucket="links")["shares"] == []
+
+
+@pytest.mark.nightly
 def test_downloads_and_share_links_use_the_address_that_the_browser_uses(blank_page, mesh):
     """Through a tunnel, the browser knows the node by another address than the one that it listens on."""
     page, node = blank_page, mesh.nodes[0]

@@ -8,11 +8,11 @@ from typing import Any
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL, ApiToken
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation
+from daemon.api.operations import Call, LazyHandler, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
-from daemon.web.auth import SCOPES, apps_in, make_token
+from daemon.documents.credentials import Dependents, NewToken, Token, TokenRevoked, Tokens
+from daemon.web.auth import SCOPES, TOKEN_LABEL, apps_in, make_token
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
@@ -22,6 +22,7 @@ LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
 """Ten years: longer than any token should live, and a time that a calendar can show."""
 
 CREATE = schema(("name", "life_ms"), name="string", scopes="string[]", app="string", apps="string[]", life_ms="integer")
+KEEP = schema((), keep="string")
 
 
 async def list_tokens(call: Call) -> Tokens:
@@ -85,9 +86,16 @@ async def scopes_for_apps(call: Call, wanted: Mapping[str, Any]) -> tuple[str, .
 
 
 async def revoke_token(call: Call) -> TokenRevoked:
-    token_id = _id_of(call.path("id"), call.auth.records())
-    await revoke(call, token_id)
-    return {"id": token_id}
+    token_id = token_id_of(call.path("id"), call.auth.records())
+    token = call.auth.records().get(token_id)
+    if is_browser(token_id) or (token is not None and token.is_session):
+        await revoke(call, token_id)
+        return {"id": token_id}
+    from daemon.api.access.dependents import ending  # an idle node does not load it
+
+    async with ending(call, TOKEN_LABEL + token_id) as ended:
+        await revoke(call, token_id)
+    return {"id": token_id, "ended": ended} if ended else {"id": token_id}
 
 
 async def revoke(call: Call, token_id: str) -> None:
@@ -106,7 +114,7 @@ async def revoke(call: Call, token_id: str) -> None:
     call.auth.sign_ins.forget(token_id)
 
 
-def _id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
+def token_id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
     """The id that is meant by it, or by a name that one token alone has."""
     named = [token.token_id for token in tokens.values() if token.name == given]
     if given in tokens or not named:
@@ -131,6 +139,21 @@ OPERATIONS = (
         adds=True,
     ),
     Operation(
-        "DELETE", "/v1/tokens/{id}", "admin", "Revoke an API token or a browser sign-in", revoke_token, TokenRevoked
+        "DELETE",
+        "/v1/tokens/{id}",
+        "admin",
+        "Revoke an API token or a browser sign-in",
+        revoke_token,
+        TokenRevoked,
+        query=KEEP,
+    ),
+    Operation(
+        "GET",
+        "/v1/dependents",
+        "admin",
+        "List what ends with a user or an API token",
+        LazyHandler("daemon.api.access.dependents", "list_dependents"),
+        Dependents,
+        query=schema((), user="string", token="string", reset="boolean"),
     ),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from daemon.api.access.tokens import KEEP
 from daemon.api.operations import LazyHandler, Operation
 from daemon.documents.accounts import BrowserSignedIn, OwnAccount, SignedIn, TotpKey, UserChanged, UserLink, Users
 from daemon.documents.credentials import TokenRevoked
@@ -41,9 +42,10 @@ OPERATIONS = (
         "DELETE",
         "/v1/users/{name}",
         "admin",
-        "Remove a user, with all sessions and tokens",
+        "Remove a user, with all sessions, tokens, S3 keys and share links",
         _users("remove_user"),
         UserChanged,
+        query=KEEP,
     ),
     Operation(
         "POST",
@@ -52,6 +54,7 @@ OPERATIONS = (
         "Drop a user's password, authenticator, sessions and tokens, and get a new link",
         _users("reset_user"),
         UserLink,
+        query=KEEP,
     ),
     Operation("POST", SIGN_IN, ANONYMOUS, "Sign in with a name and a password", _sign_in("sign_in"), SignedIn, LOGIN),
     Operation(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from daemon.accounts import store
 from daemon.accounts.record import Account, checked_name, normal_name
+from daemon.api.access.dependents import ending
 from daemon.api.access.tokens import scopes_for_apps
 from daemon.api.accounts.routes import NEW_USER
 from daemon.api.body import json_of
@@ -11,7 +12,7 @@ from daemon.api.operations import Call
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.accounts import User, UserChanged, UserLink, Users
-from daemon.web.auth import SCOPES, apps_in, check_alive
+from daemon.web.auth import SCOPES, USER_LABEL, apps_in, check_alive
 from mesh.errors import ConflictError, ExhaustedError, UsageError
 
 USERS_MAX = 50
@@ -77,8 +78,10 @@ async def reset_user(call: Call) -> UserLink:
         account, code = _with_link(call, known, now_ms)
         return store.Change(account, revoke_all=True)
 
-    account = await store.change(call.services, name, reset)
-    return _link(call, account, code, now_ms)
+    async with ending(call, USER_LABEL + name) as ended:
+        account = await store.change(call.services, name, reset)
+    link = _link(call, account, code, now_ms)
+    return {**link, "ended": ended} if ended else link
 
 
 def _with_link(call: Call, account: Account, now_ms: int) -> tuple[Account, str]:
@@ -91,8 +94,9 @@ def _with_link(call: Call, account: Account, now_ms: int) -> tuple[Account, str]
 
 async def remove_user(call: Call) -> UserChanged:
     name = normal_name(call.path("name"))
-    await store.remove(call.services, name)
-    return {"name": name}
+    async with ending(call, USER_LABEL + name, is_removal=True) as ended:
+        await store.remove(call.services, name)
+    return {"name": name, "ended": ended} if ended else {"name": name}
 
 
 def mesh_id(call: Call) -> str:

@@ -1,6 +1,6 @@
 """The API routes for the S3 endpoint and its access keys. The code behind them is imported at the first request.
 
-Creating a key needs the scope `admin`, because the key would outlive the expiry or revocation of a `data` token.
+Creating a key needs the scope `admin`, because the key would outlive the expiry of a `data` token.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ from daemon.apps.git.following import POLL_S_MAX, POLL_S_MIN, Attempt, Follow
 from daemon.apps.git.service import followed_apps
 from daemon.base.clock import when
 from daemon.documents.git import CommitAttempt, FollowedBranch, GitCredential, GitOverview, Unfollowed
+from daemon.web.auth import recorded_maker
 from mesh.errors import UsageError
 
 
@@ -59,7 +60,7 @@ async def change(call: Call) -> FollowedBranch:
         if wanted.get("paused"):
             follow = following.paused(follow, follow.paused or "on request")
         elif wanted.get("paused") is not None:
-            follow = following.resumed(follow, mesh_id_of(services))
+            follow = replace(following.resumed(follow, mesh_id_of(services)), maker=recorded_maker(call.principal))
         key = secrets.token_hex(24) if wanted.get("new_webhook_secret") else follow.webhook_key
         return replace(follow, poll_s=wanted.get("poll_s") or follow.poll_s, webhook_key=token or key)
 

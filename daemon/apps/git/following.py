@@ -52,6 +52,7 @@ class Follow:
     trouble: str = ""  # why the last check of the repository failed
     trouble_code: str = ""
     webhook_ms: int = 0  # of the last valid webhook; a change makes the leader check at once
+    maker: str = ""  # as `Principal.maker`, of the caller who started or resumed it; "" if it was not recorded
 
     @property
     def is_deploying(self) -> bool:
@@ -120,7 +121,10 @@ def problem_of(follow: Follow, app: str, stable_release: int) -> str:
 
 
 def encode(follow: Follow) -> bytes:
-    return json.dumps(asdict(follow), ensure_ascii=False).encode(errors="replace")
+    fields = asdict(follow)
+    if not follow.maker:
+        del fields["maker"]  # the previous release cannot read it
+    return json.dumps(fields, ensure_ascii=False).encode(errors="replace")
 
 
 def decode(content: bytes) -> Follow:

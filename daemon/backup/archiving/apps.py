@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 KINDS = (
     "secret",
     "bucket_settings",
+    "share_links",
     "package_lock",
     "dependency_lock",
     "release",

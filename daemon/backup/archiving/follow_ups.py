@@ -24,7 +24,7 @@ ADVICE = {
     "acme_directories": "the old nodes got their certificates from {}; start the new ones with the same ACME settings",
     "invites": "the unused invites of the old mesh ({}) are not valid here; make new ones with `freecloud invite`",
     "sign_ins": "the browsers' sign-ins to the dashboard ({}) are not restored; sign in again",
-    "share_links": "any share links of the old mesh do not work here; make new ones with `freecloud storage share`",
+    "share_links": "share links from version 0.3.0 or older do not work here; see `freecloud storage shares`",
     "host_folders": "the shared folders {} are not in the backup; apps wait until a node of that name shares them",
     "set_aside": "the set-aside folders of the volumes {} are not in the backup; they are only on the old nodes",
 }

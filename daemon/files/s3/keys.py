@@ -12,6 +12,7 @@ import json
 import re
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict, field
 
 import trio
@@ -44,6 +45,7 @@ class StoredKey:
     read_only: bool
     app: str  # "" for a user's key
     created_ms: int
+    maker: str = ""  # as `Principal.maker`; "" for an app's key, or if it was not recorded
 
     @property
     def record_name(self) -> str:
@@ -80,9 +82,21 @@ class KeyStore:
         """
         return decode_key(self._secrets.plain(record.name))
 
+    def readable_user_keys(self) -> list[StoredKey]:
+        """Return the users' keys, except damaged ones, which no request can use."""
+        keys = []
+        for record in self.records():
+            if record.name.startswith(USER_KEY):
+                with suppress(DamagedError):
+                    keys.append(self.read(record))
+        return keys
+
     async def put(self, key: StoredKey, *, replace: bool = False, deadline: float) -> None:
         """Store a key. Without `replace`, a record that a concurrent deploy has stored under its name is kept."""
-        name, value = key.record_name, json.dumps(asdict(key), separators=(",", ":")).encode()
+        fields = asdict(key)
+        if not key.maker:
+            del fields["maker"]  # the previous release cannot read it
+        name, value = key.record_name, json.dumps(fields, separators=(",", ":")).encode()
         for _ in range(ATTEMPTS):
             record = self._ledger.state.secrets.get(name)
             if (record is not None) != replace:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
@@ -43,12 +44,13 @@ async def list_keys(core: NodeCore, reached_at: str) -> S3Keys:
     return {"keys": keys, "endpoint": s3_origin(core.config, core.addresses, reached_at)}
 
 
-async def create_key(core: NodeCore, files: Files, request: dict[str, Any], reached_at: str) -> NewS3Key:
+async def create_key(core: NodeCore, files: Files, request: dict[str, Any], reached_at: str, maker: str) -> NewS3Key:
     """Create a key, and those of its buckets that do not exist."""
     name = request.get("name") or ""
     if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
         raise UsageError(f"a key's name must be at most {NAME_CHARACTERS_MAX} printable characters")
     key = new_key(name, _buckets_of(request), read_only=bool(request.get("read_only")))
+    key = replace(key, maker=maker)
     store, deadline = KeyStore(core.ledger, core.keys), change_deadline(core)
     await core.ledger.read_barrier(deadline=deadline)
     if sum(record.name.startswith(USER_KEY) for record in store.records()) >= KEYS_MAX:
@@ -151,5 +153,6 @@ def _document(key: StoredKey) -> S3Key:
         "buckets": key.buckets,
         "read_only": key.read_only,
         "app": key.app or None,
+        "created_by": key.maker or None,
         "created_at": when(key.created_ms),
     }

@@ -133,6 +133,22 @@ export class Storage {
     const { bucket = DEFAULT_BUCKET, lifeMs = SHARE_LIFE_MS, ...rest } = options;
     return this.#mesh.json("POST", "/v1/shares", { ...rest, body: { bucket, key, life_ms: lifeMs } });
   }
+
+  /** List the share links that work, in `bucket` or else in all buckets. */
+  async shares({ bucket, ...options }: CallOptions & { bucket?: string } = {}): Promise<api.ListedShare[]> {
+    const found: api.ListedShare[] = [];
+    for (let after: string | undefined; after !== "";) {
+      const page: api.SharePage = await this.#mesh.json("GET", "/v1/shares", { ...options, query: { bucket, after } });
+      found.push(...page.shares);
+      after = page.after;
+    }
+    return found;
+  }
+
+  /** End a share link. */
+  async unshare(id: string, options: CallOptions = {}): Promise<void> {
+    await this.#mesh.json("DELETE", route`/v1/shares/${id}`, options);
+  }
 }
 
 function bodyOf(content: Content): Blob | Source {

@@ -46,6 +46,7 @@ class Client:
         self.files: Files = services.files
         self.tokens: dict[str, Any] = services.ledger.state.tokens
         self.offers: dict[str, Any] = services.ledger.state.layout.capacities
+        self.ledger = services.ledger
         self.clock = services.leaders_clock
         self.keys = services.keys
         self.asked = 0
@@ -252,7 +253,7 @@ async def test_links_are_made_and_refused_by_fresh_copies_but_not_without_end(
             assert (await client.ask("GET", link))[0] == 200
         for _ in range(2 * ANONYMOUS_REFRESHES_MAX):
             assert (await client.ask("GET", link + "0"))[0] == 403
-        assert refresh.await_count == 1 + ANONYMOUS_REFRESHES_MAX
+        assert refresh.await_count == 3 + ANONYMOUS_REFRESHES_MAX
 
 
 @pytest.mark.autojump

@@ -104,7 +104,7 @@ async def test_a_share_link_opens_only_the_version_that_it_was_made_for(tmp_path
     async with api(tmp_path) as client:
 
         async def link(**more: str) -> str:
-            body = json.dumps({"bucket": "photos", "key": "a", "life_ms": 60_000, **more}).encode()
+            body = json.dumps({"bucket": "photos", "key": "a", "life_ms": 3_600_000, **more}).encode()
             url = json.loads((await client.ask("POST", "/v1/shares", body, **JSON))[2])["url"]
             return str(url[url.index("/v1/") :])
 

@@ -167,7 +167,9 @@ def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatc
     services = Mock(
         features=FEATURES,
         ledger=SimpleNamespace(state=LedgerState(), read_barrier=AsyncMock()),
-        files=SimpleNamespace(refresh=AsyncMock(), bucket=lambda name: SimpleNamespace(bucket_id="new")),
+        files=SimpleNamespace(
+            refresh=AsyncMock(), indexes=AsyncMock(), buckets=list, bucket=lambda name: SimpleNamespace(bucket_id="new")
+        ),
     )
     records = trio.run(saving.read_section, backup_context(services), "apps")
     assert [each for each in records if each[0] == "bucket_settings"] == [new]

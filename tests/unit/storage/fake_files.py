@@ -49,7 +49,7 @@ class FakeLedger:
         self.unapplied = 0  # entries at the end of this node's log
         self.group = self
         self.state: Any = SimpleNamespace(
-            mesh=SimpleNamespace(epoch=1),
+            mesh=SimpleNamespace(epoch=1, unlisted_links_ms=0),
             directory=SimpleNamespace(groups={}),
             newest_key=lambda purpose: None,
             tokens={},

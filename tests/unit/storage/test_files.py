@@ -19,7 +19,6 @@ from mesh.errors import (
     MissingError,
     NoQuorumError,
     OutcomeUnknown,
-    RefusedError,
     UnavailableError,
 )
 from storage.chunks.chunks import CHUNK_BYTES
@@ -163,21 +162,6 @@ async def test_without_a_leader_to_replace_the_key_nothing_is_taken(tmp_path: Pa
     keys.remove_a_node()
     with pytest.raises(UnavailableError, match="its key is being rotated"):
         await files.put("photos", "a", stream(b"one"), PLAIN, change_s=10)
-
-
-async def test_links_end_when_a_node_is_removed_for_it_could_make_itself_some(tmp_path: Path) -> None:
-    files, _, keys = fake_files(tmp_path)
-    await files.make_bucket("photos", deadline=1)
-    await files.put("photos", "a", stream(b"one"), PLAIN, change_s=1)
-    proof = files.share("photos", "a", 1000)
-    files.check_share("photos", "a", 1000, proof)
-    generation = keys.remove_a_node()
-    with pytest.raises(UnavailableError):
-        files.check_share("photos", "a", 1000, proof)
-    keys.renew(generation)
-    with pytest.raises(RefusedError):
-        files.check_share("photos", "a", 1000, proof)
-    files.check_share("photos", "a", 1000, files.share("photos", "a", 1000))
 
 
 async def test_who_puts_one_chunk_asks_nobody_before_unless_it_might_be_refused(tmp_path: Path) -> None:

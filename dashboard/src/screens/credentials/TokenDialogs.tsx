@@ -10,6 +10,7 @@ import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Checkbox, Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import { useDependents } from "@/screens/credentials/dependents";
 import { FurtherApps } from "@/screens/credentials/FurtherApps";
 import { type Lifetime, parseLifetime } from "@/screens/credentials/lifetime";
 import { LifetimeField } from "@/screens/credentials/LifetimeField";
@@ -106,8 +107,10 @@ function NewTokenDialog({ name, secret, onClose }: { name: string; secret: strin
 
 export function RevokeTokenDialog({ token, onClose }: { token: Token; onClose: () => void }) {
   const isOwn = useSession((session) => session.tokenId === token.id);
+  const isApiToken = token.kind === "api" && !token.is_session;
+  const { fields, query, flags, isDecided } = useDependents(isApiToken ? { token: token.id } : null);
   const perform = async () => {
-    await call(api.DELETE("/v1/tokens/{id}", { params: { path: { id: token.id } } }));
+    await call(api.DELETE("/v1/tokens/{id}", { params: { path: { id: token.id }, query } }));
     if (isOwn) await signOut();
     return `Revoked ${token.name}`;
   };
@@ -116,11 +119,14 @@ export function RevokeTokenDialog({ token, onClose }: { token: Token; onClose: (
     <ActionDialog
       title={`Revoke ${token.name}?`}
       description={`${isOwn ? "This is the browser that you are using. You will be signed out." : effect} This cannot be undone.`}
-      command={command("auth", "tokens", "revoke", token.id)}
+      command={command("auth", "tokens", "revoke", token.id, ...flags)}
+      canSubmit={isDecided}
       submitLabel={isOwn ? "Revoke and sign out" : "Revoke"}
       destructive
       perform={perform}
       onClose={onClose}
-    />
+    >
+      {fields}
+    </ActionDialog>
   );
 }

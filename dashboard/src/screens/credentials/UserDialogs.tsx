@@ -10,6 +10,7 @@ import { Dialog, DialogFooter } from "@/components/ui/dialog";
 import { Field, Input, Select } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
+import { useDependents } from "@/screens/credentials/dependents";
 import { FurtherApps } from "@/screens/credentials/FurtherApps";
 import { RevealDialog } from "@/screens/credentials/RevealDialog";
 import { SCOPES } from "@/screens/credentials/TokenDialogs";
@@ -70,8 +71,9 @@ interface Props {
 
 export function ResetUserDialog({ name, onClose }: Props) {
   const isOwn = useSession((session) => session.owner === name);
+  const { fields, query, flags, isDecided } = useDependents({ user: name, reset: true });
   const reset = async () => {
-    const link = await call(api.POST("/v1/users/{name}/reset", { params: { path: { name } } }));
+    const link = await call(api.POST("/v1/users/{name}/reset", { params: { path: { name }, query } }));
     // This session has just ended, and the dialog with the link would close with it.
     if (isOwn) location.hash = new URL(link.url).hash;
     return link;
@@ -80,32 +82,39 @@ export function ResetUserDialog({ name, onClose }: Props) {
     <RevealDialog
       title={`Reset ${name}?`}
       description={`The password, the authenticator, and all sessions, tokens and terminals end. ${isOwn ? "You then choose a new password." : "You get a new link."}`}
-      command={command("users", "reset", name)}
+      command={command("users", "reset", name, ...flags)}
+      canSubmit={isDecided}
       submitLabel="Reset"
       destructive
       create={reset}
       reveal={(link) => <LinkDialog link={link} onClose={onClose} />}
       onClose={onClose}
-    />
+    >
+      {fields}
+    </RevealDialog>
   );
 }
 
 export function RemoveUserDialog({ name, onClose }: Props) {
   const isOwn = useSession((session) => session.owner === name);
+  const { fields, query, flags, isDecided } = useDependents({ user: name });
   const perform = async () => {
-    await call(api.DELETE("/v1/users/{name}", { params: { path: { name } } }));
+    await call(api.DELETE("/v1/users/{name}", { params: { path: { name }, query } }));
     return `Removed ${name}`;
   };
   return (
     <ActionDialog
       title={`Remove ${name}?`}
       description={`${isOwn ? "This is your own account. " : ""}Its sessions, tokens and terminals end on every node. This cannot be undone.`}
-      command={command("users", "remove", name)}
+      command={command("users", "remove", name, ...flags)}
+      canSubmit={isDecided}
       submitLabel="Remove"
       destructive
       perform={perform}
       onClose={onClose}
-    />
+    >
+      {fields}
+    </ActionDialog>
   );
 }
 

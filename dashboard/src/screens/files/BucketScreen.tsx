@@ -1,4 +1,4 @@
-import { Archive, FolderPlus, FolderUp, Globe, History, Upload } from "lucide-react";
+import { Archive, FolderPlus, FolderUp, Globe, History, Link2, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -18,6 +18,7 @@ import { NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
 import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
+import { SharesDialog } from "@/screens/files/SharesDialog";
 import { enqueue } from "@/screens/files/uploads";
 import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
@@ -40,6 +41,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   const [error, setError] = useState<ApiError>();
   const [isNamingFolder, setNamingFolder] = useState(false);
   const [isPublishing, setPublishing] = useState(false);
+  const [isListingLinks, setListingLinks] = useState(false);
   const [isSettingVersioning, setSettingVersioning] = useState(false);
   const published = usePublicBuckets();
   const publicSettings = published.find(bucket);
@@ -68,6 +70,9 @@ export function BucketScreen({ bucket }: { bucket: string }) {
     <>
       <ActionButton scope="data" variant="outline" disabled={!published.data} onClick={() => setPublishing(true)}>
         <Globe /> Public access
+      </ActionButton>
+      <ActionButton scope="data" variant="outline" onClick={() => setListingLinks(true)}>
+        <Link2 /> Links
       </ActionButton>
       <ActionButton
         scope="data"
@@ -137,6 +142,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
           onClose={() => setPublishing(false)}
         />
       )}
+      {isListingLinks && <SharesDialog bucket={bucket} onClose={() => setListingLinks(false)} />}
       {isSettingVersioning && (
         <VersioningDialog
           bucket={bucket}

@@ -26,7 +26,7 @@ export function ShareDialog({ bucket, objectKey, onClose }: ShareDialogProps) {
   return (
     <RevealDialog
       title={`Share ${objectKey}`}
-      description="Anyone with the link can read the file's current content until the link expires or you delete the file."
+      description="Anyone with the link can read the file's current content until the link expires, you end it, or you delete the file."
       command={storageCommand("share", bucket, objectKey, "--expires", lifetime)}
       submitLabel="Create link"
       create={() => createShare(bucket, objectKey, parseLifetime(lifetime).ms)}

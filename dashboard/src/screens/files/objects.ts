@@ -22,14 +22,16 @@ export function listObjects(bucket: string, query: ListQuery, signal: AbortSigna
   return call(api.GET("/v1/buckets/{bucket}", { params: { path: { bucket }, query }, signal }));
 }
 
-export function createShare(bucket: string, key: string, lifeMs: number, version?: string): Promise<Share> {
+export function createShare(bucket: string, key: string, lifeMs: number): Promise<Share> {
   checkKey(key);
-  return call(api.POST("/v1/shares", { body: { bucket, key, life_ms: lifeMs, version } }));
+  return call(api.POST("/v1/shares", { body: { bucket, key, life_ms: lifeMs } }));
 }
 
-/** Have the browser save an object. It streams from a share link, so the page never holds or renders its content. */
+/** Have the browser save an object. It streams from a signed URL, so the page never holds or renders its content. */
 export async function downloadObject(bucket: string, key: string, version?: string): Promise<void> {
-  const { url } = await createShare(bucket, key, DOWNLOAD_LINK_MS, version);
+  checkKey(key);
+  const body = { bucket, key, version, life_ms: DOWNLOAD_LINK_MS, ticket: true };
+  const { url } = await call(api.POST("/v1/shares", { body }));
   // The node's own address may be out of this browser's reach, for example behind an SSH tunnel.
   const { origin } = useConnection.getState();
   const link = Object.assign(document.createElement("a"), { href: `${atOrigin(url, origin)}&download=1` });

@@ -22,7 +22,17 @@ from freecloud._bodies import FileBody
 from freecloud._files import file_errors, local_name, replacement
 from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import async_run_blocking
-from freecloud.documents.files import Bucket, ObjectPage, ObjectRemoved, RenameProgress, Share, StoredObject
+from freecloud.documents.files import (
+    Bucket,
+    ListedShare,
+    ObjectPage,
+    ObjectRemoved,
+    RenameProgress,
+    Share,
+    ShareEnded,
+    SharePage,
+    StoredObject,
+)
 from freecloud.errors import ConflictError, FreecloudError, MissingError, StreamCutError, UnavailableError, UsageError
 
 DEFAULT_BUCKET = "files"
@@ -188,3 +198,16 @@ class AsyncStorage:
         """Create a link through which anyone can download an object."""
         body = {"bucket": bucket, "key": key, "life_ms": expires_in // timedelta(milliseconds=1)}
         return cast("Share", await self._session.post("/v1/shares", body, repeatable=True))
+
+    async def shares(self, *, bucket: str | None = None) -> builtins.list[ListedShare]:
+        """List the share links that work, in one bucket or in all."""
+        found: builtins.list[ListedShare] = []
+        after = None
+        while after != "":
+            page: SharePage = await self._session.get("/v1/shares", bucket=bucket, after=after)
+            found, after = found + page["shares"], page["after"]
+        return found
+
+    async def unshare(self, link_id: str) -> ShareEnded:
+        """End a share link."""
+        return cast("ShareEnded", await self._session.call(Request("DELETE", route("/v1/shares/{}", link_id))))

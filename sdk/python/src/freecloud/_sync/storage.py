@@ -23,7 +23,17 @@ from freecloud._runtime import run_blocking
 from freecloud._sync.responses import Response, Stream
 from freecloud._sync.session import Session
 from freecloud._sync.streams import opened, run_operation
-from freecloud.documents.files import Bucket, ObjectPage, ObjectRemoved, RenameProgress, Share, StoredObject
+from freecloud.documents.files import (
+    Bucket,
+    ListedShare,
+    ObjectPage,
+    ObjectRemoved,
+    RenameProgress,
+    Share,
+    ShareEnded,
+    SharePage,
+    StoredObject,
+)
 from freecloud.errors import ConflictError, FreecloudError, MissingError, StreamCutError, UnavailableError, UsageError
 
 DEFAULT_BUCKET = "files"
@@ -187,3 +197,16 @@ class Storage:
         """Create a link through which anyone can download an object."""
         body = {"bucket": bucket, "key": key, "life_ms": expires_in // timedelta(milliseconds=1)}
         return cast("Share", self._session.post("/v1/shares", body, repeatable=True))
+
+    def shares(self, *, bucket: str | None = None) -> builtins.list[ListedShare]:
+        """List the share links that work, in one bucket or in all."""
+        found: builtins.list[ListedShare] = []
+        after = None
+        while after != "":
+            page: SharePage = self._session.get("/v1/shares", bucket=bucket, after=after)
+            found, after = found + page["shares"], page["after"]
+        return found
+
+    def unshare(self, link_id: str) -> ShareEnded:
+        """End a share link."""
+        return cast("ShareEnded", self._session.call(Request("DELETE", route("/v1/shares/{}", link_id))))

@@ -1,0 +1,139 @@
+"""S3 keys and share links end with their makers, also across a backup, an upgrade and a lost quorum."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+
+from bench.meshes import scratch
+from cli.backup.passphrase import VARIABLE
+from daemon.client import Client
+from tests.acceptance.shared.test_public_buckets import fetch
+from tests.acceptance.test_released_mesh import start, stop, use_released_version
+from tests.e2e.accounts import add_user, choose_password, sign_in
+from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.s3 import Key, create_key, endpoint_of, s3_client
+from tests.e2e.signing_client import origin_of
+from tests.old_versions import LAST_RELEASE
+
+
+@pytest.fixture
+def mesh() -> Iterator[Cluster]:
+    with scratch() as folder, cluster(folder) as made:
+        made.environment[VARIABLE] = "correct horse battery staple"
+        yield made
+
+
+def run(node: Daemon, *words: str) -> str:
+    done = node.run(*words)
+    assert done.status == 0, done.err
+    return done.out + done.err
+
+
+def store(node: Daemon) -> Key:
+    """Store the object `plans`, and return a key of the owner."""
+    key = create_key(node, "files")
+    s3_client(node, key).put_object(Bucket="files", Key="plans", Body=b"the plans")
+    return key
+
+
+def admin(node: Daemon, name: str) -> Client:
+    add_user(node, name, scope="admin")
+    return Client(Path(), node=origin_of(node), token=sign_in(node, name).json["token"])
+
+
+def new_key(client: Client, name: str) -> Any:
+    return client.post("/v1/s3/keys", {"name": name, "all_buckets": True})
+
+
+def new_link(client: Client) -> str:
+    return str(client.post("/v1/shares", {"bucket": "files", "key": "plans", "life_ms": 3_600_000})["url"])
+
+
+def statuses(node: Daemon, *access: Key | str) -> list[int]:
+    """Read `plans` at this node with each key and each link."""
+    urls = [
+        urlsplit(each)._replace(netloc=node.addresses["http"]).geturl()
+        if isinstance(each, str)
+        else s3_client(node, each).generate_presigned_url("get_object", {"Bucket": "files", "Key": "plans"})
+        for each in access
+    ]
+    return [fetch(url).status for url in urls]
+
+
+def test_what_a_user_or_a_token_set_up_ends_with_it_unless_it_is_kept(mesh: Cluster) -> None:
+    (node,) = mesh.start(1)
+    own_key, own_link, ada = store(node), new_link(node.client), admin(node, "ada")
+    laptop, backups, link = new_key(ada, "laptop"), new_key(ada, "backups"), new_link(ada)
+    token = ada.post("/v1/tokens", {"name": "ci", "scopes": ["admin"], "life_ms": 3_600_000})["token"]
+    ci = Client(Path(), node=origin_of(node), token=token)
+    ci_key, ci_link = new_key(ci, "of-ci"), new_link(ci)
+    assert choose_password(node, ada.post("/v1/users", {"name": "bob", "scope": "admin"})["url"]).status == 200
+
+    assert "ended the S3 key of-ci" in run(node, "auth", "tokens", "revoke", "ci")
+    assert statuses(node, ci_key, ci_link, laptop, link) == [403, 403, 200, 200]
+
+    assert "--keep user:bob" in node.run("users", "remove", "ada").err
+    assert "cannot keep 'laptop'" in node.run("users", "remove", "ada", "--keep", "laptop").err
+    assert statuses(node, laptop, link) == [200, 200]
+    said = run(node, "users", "remove", "ada", "--keep", "user:bob", "--keep", backups["access_key_id"])
+    assert "ended the S3 key laptop" in said and "ended the share links to plans" in said and "backups" not in said
+    assert statuses(node, laptop, link, backups, own_key, own_link) == [403, 403, 200, 200, 200]
+    assert node.client.get("/v1/dependents", user="ada") == {"dependents": []}
+
+    assert [each["created_by"] for each in node.run("storage", "shares", "--json").json["shares"]] == ["owner"]
+    run(node, "storage", "unshare", own_link)
+    assert statuses(node, own_link) == [403]
+
+
+@pytest.mark.nightly
+def test_links_and_their_makers_are_in_a_backup(mesh: Cluster) -> None:
+    (node,) = mesh.start(1)
+    store(node)
+    ada = admin(node, "ada")
+    own, ended, link, key = new_link(node.client), new_link(node.client), new_link(ada), new_key(ada, "laptop")
+    run(node, "storage", "unshare", ended)
+    run(node, "backup", "create", archive := str(mesh.folder / "backup"))
+    with scratch() as folder, cluster(folder) as other:
+        other.environment = mesh.environment
+        (restored,) = other.start(1)
+        run(restored, "backup", "restore", archive)
+        assert statuses(restored, own, ended, link, key) == [200, 403, 200, 200]
+        assert "ended the S3 key laptop" in run(restored, "users", "reset", "ada")
+        assert statuses(restored, own, link, key) == [200, 403, 403]
+
+
+@pytest.mark.nightly
+def test_the_keys_and_links_of_the_last_release_work_until_the_owner_ends_them(mesh: Cluster) -> None:
+    use_released_version(mesh, mesh.folder, LAST_RELEASE)
+    (node,) = mesh.start(1)
+    own_key, ada = store(node), admin(node, "ada")
+    key, link = new_key(ada, "laptop"), new_link(ada)
+    stop(node)
+    start(node)
+    wait_until("the mesh stores links", lambda: node.client.get("/v1/shares")["unlisted_before"])
+    assert statuses(node, key, link) == [200, 200]
+    refusal = node.run("users", "remove", "ada").err
+    assert key["access_key_id"] in refusal and own_key["access_key_id"] not in refusal
+    run(node, "storage", "keys", "rm", "laptop")
+    assert "ended all share links from before the upgrade" in run(node, "users", "remove", "ada")
+    assert statuses(node, key, link, own_key, new_link(node.client)) == [403, 403, 200, 200]
+
+
+@pytest.mark.nightly
+def test_a_node_that_missed_revocations_refuses_keys_links_and_visitors(mesh: Cluster) -> None:
+    first, second, third = mesh.start(3)
+    key, link = store(first), new_link(first.client)
+    run(first, "storage", "public", "files")
+    mesh.wait_applied()
+    assert statuses(third, key, link) == [200, 200]
+    third.kill_daemon()
+    wait_until("the key is revoked", lambda: first.run("storage", "keys", "rm", key["access_key_id"]).status == 0)
+    first.kill_daemon()
+    second.kill_daemon()
+    assert third.up().status == 0
+    assert [*statuses(third, key, link), fetch(f"{endpoint_of(third)}/files/plans").status] == [503] * 3

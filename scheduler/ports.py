@@ -2,14 +2,18 @@
 
 The port is below the kernel's ephemeral range (32768 and up by default), so no outgoing connection can take it before
 the app binds it.
+
+Where the sandbox has a packet filter, an app's port ignores connections that lack the port's random key, so other users
+of the machine cannot bypass the ingress. `scheduler.runtimes.socket_rules` has the filter.
 """
 
 from __future__ import annotations
 
 import errno
+import os
 import random
 import socket
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +21,13 @@ from mesh.errors import ExhaustedError
 
 PORT_FIRST, PORT_LAST = 20_000, 32_000
 TRIES_MAX = 200
+
+KEY_OPTION, KEY_BYTES = bytes((148, 20, 255, 255)), 16
+"""A key is sent as an IPv4 Router Alert option with a reserved value (RFC 2113). Any user may set that option, and
+Linux neither acts on it nor copies it to the accepted socket, where some servers would reject it."""
+
+_keys: dict[int, bytes] = {}
+"""The IPv4 option for each loopback port that an app of this process has had."""
 
 
 class ContainerPort(NamedTuple):
@@ -34,6 +45,29 @@ LocalPort = int | ContainerPort
 """A port of a replica on this node. A plain number is on the node's loopback."""
 
 
+def assign_key(port: int) -> bytes:
+    """Return the key of a port, which is created for its first app. `apps exec` and later runs get the same one."""
+    return _keys.setdefault(port, KEY_OPTION + os.urandom(KEY_BYTES))
+
+
+def remember_key(ports: Iterable[int], key: bytes) -> None:
+    """Note the key that a running app's ports require."""
+    _keys.update(dict.fromkeys(ports, key))
+
+
+def key_of(port: int) -> bytes:
+    """Return the key of a loopback port, or b"" if it has none."""
+    return _keys.get(port, b"")
+
+
+def loopback_socket(port: int, flags: int = 0) -> socket.socket:
+    """Return a new TCP socket that an app's loopback port accepts."""
+    sock = socket.socket(type=socket.SOCK_STREAM | flags)
+    if key := key_of(port):
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_OPTIONS, key)
+    return sock
+
+
 async def socket_for(port: LocalPort) -> tuple[socket.socket, tuple[str, int]]:
     """Return a new socket that can reach the port, and the address to connect it to.
 
@@ -41,7 +75,7 @@ async def socket_for(port: LocalPort) -> tuple[socket.socket, tuple[str, int]]:
         OSError: There is no descriptor to spare, or the container does not run.
     """
     if isinstance(port, int):
-        return socket.socket(), ("127.0.0.1", port)
+        return loopback_socket(port), ("127.0.0.1", port)
     from scheduler.containers.model import CONTAINER_ADDRESS
     from scheduler.containers.sockets import bind_to_client, container_socket
 

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NamedTuple
@@ -27,6 +26,7 @@ from scheduler.agent.port_choice import (
 )
 from scheduler.agent.start_record import STUCK_S, IdleTimer
 from scheduler.manifest.listening_spec import FOUND_WORKER, Listening
+from scheduler.ports import loopback_socket
 from scheduler.runtimes.listening import listening_addresses
 from scheduler.runtimes.logs import wall_s
 from scheduler.runtimes.runtime import Run
@@ -196,7 +196,7 @@ class Discovery:
 
 
 async def _is_open(port: int) -> bool:
-    with trio.move_on_after(CONNECT_S), suppress(OSError), socket.socket() as sock:
+    with trio.move_on_after(CONNECT_S), suppress(OSError), loopback_socket(port) as sock:
         await connect(sock, ("127.0.0.1", port))
         return True
     return False
@@ -206,7 +206,7 @@ async def _request(port: int, host: str) -> bytes:
     """Return the start of the response to a request for `/`, or b"" if there is none."""
     request = f"GET / HTTP/1.1\r\n{as_visitor(host)}User-Agent: freecloud-health\r\nConnection: close\r\n\r\n"
     received = b""
-    with trio.move_on_after(RESPONSE_S), suppress(OSError), socket.socket() as sock:
+    with trio.move_on_after(RESPONSE_S), suppress(OSError), loopback_socket(port) as sock:
         await connect(sock, ("127.0.0.1", port))
         sock.send(request.encode("ascii", errors="replace"))
         while len(received) < RESPONSE_BYTES_MAX and (b"\n" not in received or b" 400 " in received[:16]):

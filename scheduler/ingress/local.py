@@ -22,7 +22,7 @@ from mesh.errors import DeadlineError, RefusedError, UnreachableError
 from mesh.http.reactor import Reactor, ReactorStream
 from mesh.http.streams import SocketByteStream
 from mesh.loop.descriptors import is_unreserved
-from scheduler.ports import LocalPort, socket_for
+from scheduler.ports import LocalPort, loopback_socket, socket_for
 
 _QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)  # Linux alone
 
@@ -168,7 +168,7 @@ def open_loopback_now(
     sock = None
     try:
         if isinstance(port, int):
-            sock, address = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK), ("127.0.0.1", port)
+            sock, address = loopback_socket(port, socket.SOCK_NONBLOCK), ("127.0.0.1", port)
         else:
             from scheduler.containers.model import CONTAINER_ADDRESS
             from scheduler.containers.sockets import stocked_socket

@@ -22,6 +22,7 @@ import trio
 
 from mesh.errors import FailedError, ProtocolError, UnavailableError
 from scheduler.manifest.manifest import STOP_GRACE_S
+from scheduler.ports import remember_key
 from scheduler.runtimes import confine, etc_files, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
@@ -83,6 +84,7 @@ class ProcessRuntime:
     def _added(self, run: ProcessRun) -> ProcessRun:
         alive = (each for each in self.runs() if procfs.is_running(each.facts.shim_pid, each.facts.shim_start))
         self._runs = [*alive, run]
+        remember_key(run.facts.keyed_ports, run.facts.port_key)
         self.run_added.set()
         self.run_added = trio.Event()
         return run
@@ -375,6 +377,8 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             memory_reserved_bytes=None if (reserved := answer.get("memory_reserved_bytes")) is None else int(reserved),
             is_unlimited=bool(answer.get("is_unlimited")),
             own_ports=tuple((int(own), int(port)) for own, port in answer.get("own_ports", ())),
+            keyed_ports=tuple(map(int, answer.get("keyed_ports", ()))),
+            port_key=bytes.fromhex(answer.get("port_key", "")),
             hides_files=_hides_files(answer),
             grace_s=float(answer.get("grace_s", STOP_GRACE_S)),
             exit=None

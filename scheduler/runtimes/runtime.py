@@ -199,6 +199,8 @@ class RunFacts:
     is_unlimited: bool = False  # it has no memory limit of its own
     own_ports: tuple[tuple[int, int], ...] = ()  # the fixed ports that it has bound, each with its loopback port
     hides_files: bool = True  # its sandbox hides the machine's world-readable files
+    keyed_ports: tuple[int, ...] = ()  # the loopback ports that accept only connections with `port_key`
+    port_key: bytes = field(default=b"", repr=False)
 
 
 class Run(Protocol):

@@ -12,10 +12,10 @@ one, the uid level hides the machine's files with Landlock. Without either, it n
 This module only turns a `Launch` into a command line. `bwrap` and `confine.py` apply the restrictions after the shim
 has spawned them. `sandbox_probe.py` tests each level before it is used.
 
-The network rules are the same at every level. An app accepts connections on its own port and can reach remote hosts,
-but not this machine or cloud metadata addresses (see `scheduler.runtimes.socket_rules` for the exceptions). Abstract
-unix sockets are blocked by an empty network namespace, by Landlock scoping, or by denying all unix sockets. If the
-kernel cannot enforce the rules (before Linux 5.9), the level's name includes "open network".
+The network rules are the same at every level. An app accepts the node's connections on its own port. It can reach
+remote hosts, but not this machine or cloud metadata addresses (see `scheduler.runtimes.socket_rules` for the
+exceptions). Abstract unix sockets are blocked by an empty network namespace, by Landlock scoping, or by denying all
+unix sockets. If the kernel cannot enforce the rules (before Linux 5.9), the level's name includes "open network".
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.dataclass import dataclass
+from scheduler import ports
 from scheduler.runtimes import confine, etc_files
 from scheduler.runtimes.fixed_paths import FixedPaths
 from scheduler.runtimes.procfs import threads_of_user
@@ -159,6 +160,11 @@ class Sandbox:
         return self.brokered and (self.supervised or self.copies_sockets)
 
     @property
+    def has_port_keys(self) -> bool:
+        """Whether an app's ports require a key. That takes a filter, and a shim that can add it to the app's calls."""
+        return self.brokered and not self.supervised and self.copies_sockets
+
+    @property
     def why_no_containers(self) -> str:
         """Why containers cannot run here even with their tools installed; empty if they can."""
         return "" if self.brokered or self.copies_sockets else "it has no sandbox that filters the network"
@@ -182,7 +188,11 @@ class Sandbox:
             from scheduler.containers.networks import shim_settings
 
             networks = shim_settings(launch)
+        keys = {each: ports.key_of(each) for each in launch.local_ports}  # a front end's server has one
+        if port and launch.app and self.has_port_keys:
+            keys[port] = ports.assign_key(port)
         return {
+            "port_keys": [(each, key.hex()) for each, key in keys.items() if key and port],
             "owner": self.user_of(launch),
             "port": port,
             "database": launch.database,

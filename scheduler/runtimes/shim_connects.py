@@ -89,16 +89,29 @@ class ConnectBroker:
         self._pending: dict[int, tuple[int, _socket.socket]] = {}
 
     def connect(
-        self, listener: int, request: int, thread: int, fd: int, place: int, length: int, instead: int = 0
+        self,
+        listener: int,
+        request: int,
+        thread: int,
+        fd: int,
+        place: int,
+        length: int,
+        instead: int = 0,
+        key: bytes | None = None,
     ) -> None:
         """Do one request; it is answered now, or when the connection stands or has failed.
 
         Args:
             instead: A loopback port that replaces the app's address.
+            key: The IPv4 option that this port requires.
         """
         made = copy_socket(listener, request, thread, fd)
         try:
             if instead:
+                if key:
+                    made.setsockopt(_socket.IPPROTO_IP, _socket.IP_OPTIONS, key)
+                if made.family == AF_INET6 and made.getsockopt(_socket.IPPROTO_IPV6, _socket.IPV6_V6ONLY):
+                    made.setsockopt(_socket.IPPROTO_IPV6, _socket.IPV6_V6ONLY, 0)
                 error = connect_without_waiting(made, loopback_address(made.family, instead))
             elif made.family == AF_UNIX and self._unix_sockets:
                 address = _read_memory(thread, place, min(length, UNIX_ADDRESS_BYTES_MAX))

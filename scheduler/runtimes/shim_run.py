@@ -192,6 +192,7 @@ class Shim:
                 on_bind=self._announce_ports,
                 held_modes=wanted.get("held_modes", ()),
                 private_folders=wanted.get("private_folders", ()),
+                port_keys={port: bytes.fromhex(key) for port, key in wanted.get("port_keys", ())},
             )
         return int(theirs.detach())
 
@@ -475,6 +476,8 @@ class Shim:
             "oom_kills": self.oom_kills.count,
             "oom_message": self.oom_message,
             "own_ports": self.own_ports.pairs() if self.own_ports else [],
+            "port_key": self.sockets.key.hex() if self.sockets else "",
+            "keyed_ports": self.sockets.keyed_ports if self.sockets else [],
             **self.launch_facts,
         }
 

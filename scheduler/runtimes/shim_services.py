@@ -3,11 +3,12 @@
 The app calls `connect()` with the address of a service or of the node. The shim holds that call, copies the socket, and
 asks the daemon over a unix socket, which no app can reach. Each request has a connection of its own:
 
-    1 find APP PORT     the answer is `direct PORT`, `relay`, or `refused TEXT`
-    1 carry APP PORT    comes with a TCP socket, which the daemon joins to a replica; there is no answer
-    1 knock APP PORT    APP is the caller, and PORT one of the node's; the answer is `open`, `relay`, or `refused TEXT`
-    1 visit APP PORT    like `carry`, for such a port
+    1 find APP PORT keys   the answer is `direct PORT`, `direct PORT KEY`, `relay`, or `refused TEXT`
+    1 carry APP PORT       comes with a TCP socket, which the daemon joins to a replica; there is no answer
+    1 knock APP PORT       APP is the caller, and PORT the node's; the answer is `open`, `relay`, or `refused TEXT`
+    1 visit APP PORT       like `carry`, for such a port
 
+KEY is the IPv4 option that the port requires, in hex. A shim that omits `keys` cannot send it, and gets `relay`.
 For a port of another node, `knock` and `visit` end with the host that the app asked for, and `open` is no answer.
 
 For `direct`, the app's socket is connected to that loopback port, and for `open` to the address that it asked for. No
@@ -174,7 +175,8 @@ class ServiceDialer:
         return channel
 
     def _ask(self, dial: _Dial) -> None:
-        dial.channel = self._call_daemon(f"1 {'knock' if dial.goal.node_address else 'find'} {dial.goal.wanted}")
+        wanted = dial.goal.wanted
+        dial.channel = self._call_daemon(f"1 knock {wanted}" if dial.goal.node_address else f"1 find {wanted} keys")
         self._watch(dial.channel.fileno(), lambda: self._step(self._hear, dial))
 
     def _stop_asking(self, dial: _Dial) -> None:
@@ -190,7 +192,10 @@ class ServiceDialer:
             return  # the event was for an earlier descriptor with this number
         word, _, rest = answer.decode(errors="replace").partition(" ")
         if word in ("direct", "open"):
-            self._begin(dial, int(rest) if word == "direct" else 0)
+            port, _, key = rest.partition(" ")
+            if key:
+                dial.sock.setsockopt(_socket.IPPROTO_IP, _socket.IP_OPTIONS, bytes.fromhex(key))
+            self._begin(dial, int(port) if word == "direct" else 0)
             self._watch(dial.sock.fileno(), lambda: self._step(self._check_direct, dial), select.POLLOUT)
             self._check_direct(dial)
         elif word == "relay":

@@ -12,6 +12,9 @@ wait minutes for a reply that the filter drops. Security does not depend on this
 address in its memory. `bind()` is intercepted for an app with ports of its own (`shim_binds.py`), and to log a wrong
 port where Landlock limits the app's ports. A `connect()` to a service or a node goes to `shim_services.py`.
 
+The app's ports accept only connections with their key, so the shim performs the app's own connections to them, and adds
+it. Without a filter there is no key, and the shim can only keep the app's port on the loopback device.
+
 A process app's `sendto()` with an address is checked in the same way, and a datagram to a closed port is dropped.
 `sendmsg()` is not, because seccomp cannot tell it from the calls with which some servers send all their TCP traffic.
 `shim_tap.py` filters the datagrams of containers.
@@ -75,7 +78,7 @@ if TYPE_CHECKING:
 RECEIVE, SEND, ADD_FD = 0xC0502100, 0xC0182101, 0x40182103
 GO_ON, AND_ANSWER = 1, 2
 NOTICE_BYTES, ADDRESS_BYTES_MAX = 80, 28
-SO_LOCK_FILTER = 44
+SO_LOCK_FILTER, DEVICE_NAME_BYTES = 44, 16
 
 EINVAL, EPROTONOSUPPORT, ENETUNREACH, ECONNREFUSED = 22, 93, 101, 111
 NAME_DESCRIPTORS = 3
@@ -113,6 +116,7 @@ class SocketBroker:
         own_ports: Replaces the fixed ports that the app binds, if it may have any.
         on_bind: Called after each such replacement.
         held_modes, private_folders: The numbers of the calls for `setgid_folders.py`, and its `private` folders.
+        port_keys: The IPv4 option that the app's own port requires, and those of `local_ports`, where they have one.
     """
 
     def __init__(
@@ -137,6 +141,7 @@ class SocketBroker:
         on_bind: Callable[[], None] = lambda: None,
         held_modes: Sequence[int] = (),
         private_folders: Sequence[str] = (),
+        port_keys: dict[int, bytes] | None = None,
     ) -> None:
         self._held_modes, self._private_folders = held_modes, private_folders
         self._channel = channel
@@ -145,6 +150,10 @@ class SocketBroker:
         self._own_ports, self._on_bind = own_ports, on_bind
         reserved = own_ports.reserved if own_ports else ()
         self._local_ports = tuple({database, *local_ports, *reserved} - {0})
+        self._keys = dict(port_keys or {})
+        self.key = self._keys.get(port, b"")
+        self.keyed_ports = (port, *reserved) if self.key else ()
+        self._keys |= dict.fromkeys(self.keyed_ports, self.key)
         self._note = note
         self._bind_number = BIND_NUMBERS[os.uname().machine]
         self._sendto_number = SENDTO_NUMBERS[os.uname().machine]
@@ -159,7 +168,7 @@ class SocketBroker:
         self._paused = False
         self._flow = LogRateLimiter(REQUESTS_PER_S, REQUESTS_BURST, refill_bytes=REQUESTS_PER_S // 20)
         self._answers_at_once = True  # whether ADD_FD can answer in the same step: Linux 5.14
-        self._stream_filter = packet_filter(SOCK_STREAM, port, 0, self._local_ports, reserved)
+        self._stream_filter = packet_filter(SOCK_STREAM, port, 0, self._local_ports, reserved, self.key)
         self._connects = self._make_connector(unix_sockets) if supervised else None
         self._redirects: ConnectBroker | None = None  # for connections to the app's own ports
         self._uses, self._services_socket, self._app = uses, services_socket, app
@@ -306,10 +315,10 @@ class SocketBroker:
 
     def _connect(self, request: int, pid: int, fd: int, place: int, length: int) -> None:
         address = _internet_address(pid, place, length)
-        instead = self._own_ports.destination(address) if self._own_ports else 0
-        if instead and port_of(address) not in self._local_ports and _is_tcp(pid, fd):
+        instead = self._own_destination(address)
+        if instead and _is_tcp(pid, fd):
             self._redirects = self._redirects or self._make_connector(False)
-            self._redirects.connect(self._listener, request, pid, fd, place, length, instead)
+            self._redirects.connect(self._listener, request, pid, fd, place, length, instead, self._keys.get(instead))
         elif address and (self._to_service(request, pid, fd, address) or self._to_closed(request, pid, fd, address)):
             return
         elif self._connects:
@@ -319,6 +328,15 @@ class SocketBroker:
             if address and _protocol(pid, fd).startswith(b"UDP"):  # no note: getaddrinfo() does this to sort addresses
                 is_closed = bool(self._lists.datagram_refusal(address))
             self._answer(request, error=ECONNREFUSED if is_closed else 0)
+
+    def _own_destination(self, address: bytes) -> int:
+        """Return the port of 127.0.0.1 to which the shim must connect the app in place of this sockaddr, or 0."""
+        port = port_of(address)
+        if port in self._keys and (is_loopback(address) or is_ours(address)):
+            return port
+        if self._connects and port and port == self._port and not is_loopback(address) and is_ours(address):
+            return port  # `_bind` has limited it to the loopback device
+        return self._own_ports.destination(address) if self._own_ports and port not in self._local_ports else 0
 
     def _send(self, request: int, pid: int, fd: int, size: int, address: bytes) -> None:
         """Drop a datagram to a closed port. The call succeeds, as it does if nothing listens there."""
@@ -371,7 +389,9 @@ class SocketBroker:
         self._answer(request, error=ECONNREFUSED)
 
     def _bind(self, request: int, pid: int, fd: int, address: bytes) -> None:
-        if not (self._own_ports and self._own_ports.takes(address) and _is_tcp(pid, fd)):
+        own_ports = self._own_ports if self._own_ports and self._own_ports.takes(address) else None
+        is_unfiltered = self._connects is not None and self._port != 0 and port_of(address) == self._port
+        if not ((own_ports or is_unfiltered) and _is_tcp(pid, fd)):
             if self._connects:
                 self._note_wrong_port(pid, fd, port_of(address))
             self._answer(request)
@@ -381,14 +401,20 @@ class SocketBroker:
         try:
             sock = copy_socket(self._listener, request, pid, fd)
             try:
-                self._own_ports.bind(sock, address)
+                if own_ports:
+                    own_ports.bind(sock, address)
+                elif not sock.getsockopt(_socket.SOL_SOCKET, _socket.SO_BINDTODEVICE, DEVICE_NAME_BYTES):
+                    sock.setsockopt(_socket.SOL_SOCKET, _socket.SO_BINDTODEVICE, b"lo")
             finally:
                 sock.close()
         except OSError as error:
             self._answer_connect(request, error.errno or EINVAL)
             return
-        self._answer_connect(request, 0)
-        self._on_bind()
+        if own_ports:
+            self._answer_connect(request, 0)
+            self._on_bind()
+        else:
+            self._answer(request)
 
     def _close_if_nobody_is_left(self) -> None:
         poll = select.poll()

@@ -8,8 +8,8 @@ protection, because the shim gives them `handshake_filter` while it connects the
 A packet is *near* if it arrived on a loopback device (so from any address of this machine), or from a link-local or
 cloud metadata address such as 169.254.169.254. This needs no list of local addresses, which could become stale.
 
-    TCP   SYN        accepted only for the app's own port, so binding another app's port gains nothing;
-                     from loopback, also for the ports that `shim_binds.py` has reserved for the app
+    TCP   SYN        accepted only from loopback, for the app's own port and those that `shim_binds.py` has reserved
+                     for it, and only with their key if they have one (see `scheduler.ports`)
           SYN-ACK    dropped if near, unless it is from the app's own port, DNS (53), the node's SQL database,
                      or a local port that the run was given (the S3 port, or a build's proxy or package index)
           others     accepted
@@ -87,7 +87,7 @@ LOAD_BYTE, LOAD_HALF, LOAD_WORD, AND, EQUAL, GIVE = 0x30, 0x28, 0x20, 0x54, 0x15
 NETWORK_HEADER, DEVICE_TYPE = 0xFFF00000, 0xFFFFF000 + 28
 JUMP, ANY_BIT, LOAD_HEADER_LENGTH, LOAD_HALF_AFTER_HEADER = 0x05, 0x45, 0xB1, 0x48
 SO_ATTACH_FILTER, FRAME_HEADER, IPV4_FRAME, UDP_PROTOCOL, FRAGMENT_OFFSET = 26, 14, 0x0800, 17, 0x1FFF
-LOOPBACK_DEVICE = 772
+LOOPBACK_DEVICE, IPV4_HEADER = 772, 20
 SYN, SYN_ACK = 0x02, 0x12
 LINK_LOCAL_V4, LINK_LOCAL_V6, LINK_LOCAL_V6_MASK = 0xA9FE, 0xFE80, 0xFFC0
 METADATA_V4 = (bytes((100, 100, 100, 200)), bytes((168, 63, 129, 16)))
@@ -107,7 +107,12 @@ def may_exist(family: int, kind: int, protocol: int) -> bool:
 
 
 def packet_filter(
-    kind: int, port: int, database: int = 0, local_ports: tuple[int, ...] = (), reserved: tuple[int, ...] = ()
+    kind: int,
+    port: int,
+    database: int = 0,
+    local_ports: tuple[int, ...] = (),
+    reserved: tuple[int, ...] = (),
+    key: bytes = b"",
 ) -> bytes:
     """The filter for a socket of this type, as the kernel takes it (sock_filter[]).
 
@@ -116,9 +121,10 @@ def packet_filter(
         database: The port of the SQL database here, which asks for a password; 0: there is none.
         local_ports: Further TCP ports of this machine that the app may connect to.
         reserved: Further TCP ports at which it may accept connections from this machine.
+        key: The IPv4 options that those connections must have.
     """
     reachable = sorted({database, *local_ports} - {0})
-    steps = _stream(port, reachable, reserved) if kind & SOCK_KIND == SOCK_STREAM else _datagram()
+    steps = _stream(port, reachable, reserved, key) if kind & SOCK_KIND == SOCK_STREAM else _datagram()
     return _program([*steps, *_from_near(), "accept", (GIVE, 0, 0, 0xFFFFFFFF)])
 
 
@@ -336,9 +342,13 @@ def assemble(lines: list[Step | str]) -> list[tuple[int, int, int, int]]:
     ]
 
 
-def _stream(port: int, local_ports: list[int], reserved: tuple[int, ...]) -> list[Step | str]:
-    from_loopback: list[Step | str] = ["reserved", (LOAD_HALF, 0, 0, DEVICE_TYPE)]
-    from_loopback.append((EQUAL, "accept", "drop", LOOPBACK_DEVICE))
+def _stream(port: int, local_ports: list[int], reserved: tuple[int, ...], key: bytes) -> list[Step | str]:
+    has_key: list[Step] = []
+    if key:
+        has_key = [(LOAD_BYTE, 0, 0, NETWORK_HEADER), (EQUAL, 0, "drop", 0x40 | (IPV4_HEADER + len(key)) // 4)]
+    for at in range(0, len(key), 4):
+        word = int.from_bytes(key[at : at + 4], "big")
+        has_key += [(LOAD_WORD, 0, 0, NETWORK_HEADER + IPV4_HEADER + at), (EQUAL, 0, "drop", word)]
     # A local port is open on this machine only: elsewhere the same port may be a metadata service.
     return [
         (LOAD_BYTE, 0, 0, 13), (AND, 0, 0, SYN_ACK),
@@ -347,9 +357,9 @@ def _stream(port: int, local_ports: list[int], reserved: tuple[int, ...]) -> lis
         *[(EQUAL, "local port", 0, local) for local in local_ports if local != RESOLVER],
         (EQUAL, "accept", "where from", RESOLVER),
         "local port", (LOAD_HALF, 0, 0, DEVICE_TYPE), (EQUAL, "accept", "where from", LOOPBACK_DEVICE),
-        "asked for", (LOAD_HALF, 0, 0, 2), *[(EQUAL, "reserved", 0, each) for each in reserved],
-        (EQUAL, "accept", "drop", port),
-        *(from_loopback if reserved else []),
+        "asked for", (LOAD_HALF, 0, 0, 2), *[(EQUAL, "own port", 0, each) for each in reserved],
+        (EQUAL, 0, "drop", port),
+        "own port", *has_key, (LOAD_HALF, 0, 0, DEVICE_TYPE), (EQUAL, "accept", "drop", LOOPBACK_DEVICE),
     ]  # fmt: skip
 
 

@@ -21,6 +21,7 @@ from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
 from mesh.http.streams import ByteStream
 from mesh.loop.descriptors import is_unreserved
 from mesh.stream_copy import abort, join_streams, watched
+from scheduler.ports import key_of
 from scheduler.services.connector import ServiceConnector
 
 REQUEST_BYTES_MAX = 256
@@ -88,7 +89,11 @@ class ShimServer:
             port = self._connector.direct_port(self._connector.check(app, asked))
         except FreecloudError as error:
             return f"refused {'; '.join(filter(None, (error.what, error.why, error.hint)))}"
-        return "relay" if port is None else f"direct {port}"
+        if port is None:
+            return "relay"
+        if key := key_of(port):
+            return f"direct {port} {key.hex()}" if request.endswith(b" keys") else "relay"
+        return f"direct {port}"
 
     async def _carry(self, request: bytes, sock: socket.socket) -> None:
         goal = ""

@@ -10,6 +10,8 @@ import pytest
 from playwright.sync_api import expect
 
 from cli.browser import Redirect
+from scheduler.ports import loopback_socket, remember_key
+from scheduler.runtimes.process import read_record
 from tests.e2e.browser import check_screen, new_page, sign_in, sign_in_link
 from tests.e2e.cluster import WAIT_S, wait_until
 from tests.e2e.isolation import ADDRESS, is_apart
@@ -203,6 +205,10 @@ def test_an_app_gets_no_connection_on_its_stopped_nodes_api_port(own_mesh, tmp_p
     app_port, api_port = node.get("signin-app")[1]["app-port"], int(node.addresses["http"].partition(":")[2])
     node.kill_daemon()
     with closing(HTTPConnection("127.0.0.1", int(app_port), timeout=WAIT_S)) as app:
+        for facts in filter(None, map(read_record, node.home.glob("apps/signin-app-*/run"))):
+            remember_key(facts.keyed_ports, facts.port_key)
+        app.sock = loopback_socket(int(app_port))
+        app.sock.connect(("127.0.0.1", int(app_port)))
         app.request("GET", f"/listen/{api_port}")
         assert app.getresponse().read() in (b"listening", b"Permission denied")  # only Landlock refuses the bind
     with pytest.raises((TimeoutError, ConnectionRefusedError)):

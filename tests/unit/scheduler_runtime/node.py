@@ -21,6 +21,7 @@ from scheduler.builds.portable import SavedBuilds
 from scheduler.builds.toolchain import PackageSource
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
+from scheduler.ports import loopback_socket
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.sandbox import Sandbox
 from tests.unit.consensus.test_ledger_state import Script
@@ -214,8 +215,10 @@ class Node:
 
 async def get(port: int, path: str) -> bytes:
     """The body of a GET; the app closes the connection after it."""
-    stream = await trio.open_tcp_stream("127.0.0.1", port)
-    async with stream:
+    sock = trio.socket.from_stdlib_socket(loopback_socket(port))
+    with sock:
+        await sock.connect(("127.0.0.1", port))
+        stream = trio.SocketStream(sock)
         await stream.send_all(f"GET {path} HTTP/1.0\r\n\r\n".encode())
         received = b""
         while chunk := await stream.receive_some():

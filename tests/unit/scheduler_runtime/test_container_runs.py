@@ -292,7 +292,7 @@ async def test_a_container_reaches_its_services_and_local_ports_only(broker: dic
             services_socket=home / "services.sock",
         )
         nursery.cancel_scope.cancel()
-    assert (lines, asked) == (["hello", "hello", "refused"], [b"1 find postgres 5432"])
+    assert (lines, asked) == (["hello", "hello", "refused"], [b"1 find postgres 5432 keys"])
 
 
 @pytest.mark.parametrize("networks", [(), ("proxy",)], ids=["through slirp4netns", "through the shim"])

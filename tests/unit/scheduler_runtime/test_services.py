@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.ports.app_access import AppAccess
@@ -21,6 +22,7 @@ from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import AppRoute, Endpoint, RouteTable, Scaling, Target
 from scheduler.ingress.upstreams import MeshUpstreams
+from scheduler.ports import assign_key
 from scheduler.runtimes.etc_files import hosts_file
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
@@ -244,7 +246,7 @@ async def test_a_daemon_that_is_gone_refuses_and_one_that_is_slow_gets_the_conne
             with silent.accept()[0] as channel:
                 request, descriptors, _, _ = socket.recv_fds(channel, 100, 1)
             requests.append((request, len([os.close(fd) for fd in descriptors])))
-    assert requests == [(b"1 find redis 6379", 0), (b"1 carry redis 6379", 1)]
+    assert requests == [(b"1 find redis 6379 keys", 0), (b"1 carry redis 6379", 1)]
 
 
 @pytest.mark.nightly
@@ -354,3 +356,16 @@ tell(got=[first, *connects, ask(*{public.getsockname()})])
         assert not select.select([closed], [], [], 0)[0]
         assert notes[0].startswith(f"dropped a datagram to port {closed.getsockname()[1]} of the node: it is closed")
     assert told["got"] == ["public", 0, errno.ECONNREFUSED, "ECONNREFUSED"]
+
+
+@pytest.mark.parametrize("can_send_keys", [True, False], ids=["this shim", "an older shim"])
+async def test_a_port_with_a_key_is_direct_only_for_a_shim_that_can_send_it(can_send_keys, home, monkeypatch):
+    monkeypatch.setattr("scheduler.ports._keys", {})
+    async with services(home) as ports:
+        key = assign_key(ports["redis"])
+        await trio.testing.wait_all_tasks_blocked()
+        with trio.socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as channel:
+            await channel.connect(str(home / "run" / "services.sock"))
+            await channel.send(b"1 find redis 6379 keys" if can_send_keys else b"1 find redis 6379")
+            answer = (await channel.recv(200)).decode()
+    assert answer == (f"direct {ports['redis']} {key.hex()}" if can_send_keys else "relay")

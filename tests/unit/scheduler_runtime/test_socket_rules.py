@@ -8,6 +8,7 @@ import struct
 
 import pytest
 
+from scheduler.ports import KEY_OPTION
 from scheduler.runtimes.socket_rules import (
     AF_INET,
     AF_INET6,
@@ -123,7 +124,7 @@ def test_a_reserved_port_takes_connections_from_this_machine_only() -> None:
 
     ports = (PORT, 41_000, 41_001, 41_002, DATABASE, *LOCAL_PORTS)
     assert [port for port in ports if accepts(port, LOOPBACK_DEVICE)] == [PORT, 41_000, 41_001]
-    assert [port for port in ports if accepts(port, ETHERNET)] == [PORT]
+    assert [port for port in ports if accepts(port, ETHERNET)] == []
 
 
 @pytest.mark.parametrize("port", LOCAL_PORTS)
@@ -139,10 +140,28 @@ def test_a_local_port_is_open_for_tcp_on_this_machine_only(port: int) -> None:
 
 @pytest.mark.parametrize("device", [LOOPBACK_DEVICE, ETHERNET])
 def test_visitors_come_to_the_apps_own_port_alone_and_are_heard_there(device: int) -> None:
-    assert tcp("127.0.0.1", SYN, port=PORT, device=device)
+    assert tcp("127.0.0.1", SYN, port=PORT, device=device) is (device == LOOPBACK_DEVICE)
     assert not tcp("127.0.0.1", SYN, port=PORT + 1, device=device)
     assert tcp("127.0.0.1", ACK, port=PORT, device=device)
     assert tcp("127.0.0.1", RST, port=PORT, device=device)
+
+
+@pytest.mark.parametrize("port", [PORT, 41_000])
+def test_a_port_with_a_key_takes_only_connections_that_have_all_of_it(port: int) -> None:
+    key = KEY_OPTION + bytes(range(1, 17))
+    program = packet_filter(STREAM, PORT, reserved=(41_000,), key=key)
+
+    def accepts(header: bytes, device: int = LOOPBACK_DEVICE) -> bool:
+        segment = struct.pack("!HHIIBBHHH", 443, port, 0, 0, 0x50, SYN, 0, 0, 0)
+        return passes(STREAM, header, segment, device, program=program)
+
+    plain = network_header("127.0.0.1")
+    keyed = b"\x4a" + plain[1:] + key
+    assert accepts(keyed)
+    assert not accepts(keyed, ETHERNET)
+    assert not accepts(plain + key)
+    assert not accepts(network_header("::1")[:20] + key)
+    assert not any(accepts(keyed[:at] + b"\0" + keyed[at + 1 :]) for at in range(20, 40))
 
 
 def test_flags_beside_syn_make_no_difference() -> None:

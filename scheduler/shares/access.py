@@ -5,9 +5,11 @@ from __future__ import annotations
 import errno
 import json
 import os
+import shlex
 import stat
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 import trio
@@ -19,7 +21,8 @@ from scheduler.manifest.folder_spec import HostFolder
 from scheduler.planning.model import WAITING_FOR_FOLDER
 from scheduler.shares.choice import share_of
 from scheduler.shares.mounting import open_without_links
-from scheduler.shares.table import Share, read_shares, why_absent
+from scheduler.shares.owners import ROOT_STAND_IN
+from scheduler.shares.table import Share, has_no_owners, read_shares, why_absent
 
 PLAN_NAME = "folders.json"
 """In a run's folder: what it has mounted."""
@@ -28,6 +31,7 @@ ANSWER_S = 30.0
 """A sleeping disk needs some seconds, and an absent NFS server never answers."""
 
 RETRY_S, WATCH_S = 2.0, 5.0
+ENTRIES_CHECKED = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +42,8 @@ class FoundFolder:
     target: str
     writable: bool
     identity: tuple[int, int]  # its device and inode
-    owner: tuple[int, int]  # its uid and gid
+    owner: tuple[int, int]  # the uid and gid that the app acts as there
+    note: str = ""  # for the app's log
 
 
 async def find_folders(home: Path, folders: Sequence[HostFolder]) -> tuple[FoundFolder, ...]:
@@ -99,27 +104,66 @@ def _find(folder: HostFolder, shares: Sequence[Share], *, create: bool) -> Found
     if why := why_absent(share, source):
         raise UnavailableError(why)
     try:
-        status = _status(share, source, create=create and share.writable)
+        status, owner = _status(share, source, create=create and share.writable)
     except OSError as error:
         why = "the path has a symbolic link" if error.errno == errno.ELOOP else str(error.strerror)
         raise UnavailableError(f"cannot open {source}: {why}") from error
     if not stat.S_ISDIR(status.st_mode) and not stat.S_ISREG(status.st_mode):
         raise UnavailableError(f"{source} is neither a folder nor a regular file")
-    identity, owner = (status.st_dev, status.st_ino), (status.st_uid, status.st_gid)
-    return FoundFolder(source, folder.path, share.writable and not folder.read_only, identity, owner)
+    writable = share.writable and not folder.read_only
+    note = _root_files_note(source) if create and writable and owner[0] == ROOT_STAND_IN else ""
+    return FoundFolder(source, folder.path, writable, (status.st_dev, status.st_ino), owner, note)
 
 
-def _status(share: Share, source: str, *, create: bool) -> os.stat_result:
+def _status(share: Share, source: str, *, create: bool) -> tuple[os.stat_result, tuple[int, int]]:
+    """Return the status of a path in a share, and the uid and gid that an app acts as there.
+
+    That is root only where it unlocks nothing more than the owner has shared: on a file system without owners, and in
+    a read-only share that nobody else may open.
+    """
     fd = open_without_links(share.path)
     try:
+        if create:
+            _take_from_root(fd)
+        keeps_root = not share.writable and _is_only_for_root(os.fstat(fd))
         for name in filter(None, source.removeprefix(share.path).split("/")):
             if create and not os.access(name, os.F_OK, dir_fd=fd, follow_symlinks=False):
                 _make_folder(fd, name)
             parent, fd = fd, open_without_links(name, fd)
             os.close(parent)
-        return os.fstat(fd)
+        if create and not _is_only_for_root(os.fstat(fd)):
+            _take_from_root(fd)
+        status = os.fstat(fd)
     finally:
         os.close(fd)
+    if status.st_uid != 0 or keeps_root or has_no_owners(status.st_dev):
+        return status, (status.st_uid, status.st_gid)
+    return status, (ROOT_STAND_IN, status.st_gid or ROOT_STAND_IN)
+
+
+def _is_only_for_root(status: os.stat_result) -> bool:
+    return status.st_uid == 0 and not status.st_mode & stat.S_IROTH
+
+
+def _take_from_root(fd: int) -> None:
+    """Give a folder or file of root's to the user that stands in for root. What it holds stays root's."""
+    status = os.fstat(fd)
+    if os.geteuid() == 0 and status.st_uid == 0:
+        with suppress(OSError):  # FAT has no owners, and NFS may refuse; the app's log says if it cannot write
+            os.chown(f"/proc/self/fd/{fd}", ROOT_STAND_IN, status.st_gid or ROOT_STAND_IN)
+
+
+def _root_files_note(source: str) -> str:
+    """Explain why an app cannot change a folder, or one of its first entries, if that is root's."""
+    paths = [source]
+    with suppress(OSError), os.scandir(source) as entries:  # it may be a file
+        paths += [entry.path for entry in islice(entries, ENTRIES_CHECKED) if entry.name != "lost+found"]
+    for path in paths:
+        with suppress(FileNotFoundError):
+            if os.lstat(path).st_uid == 0:
+                cure = f"to allow it, run `chown -R {ROOT_STAND_IN}:{ROOT_STAND_IN} {shlex.quote(path)}`"
+                return f"the app cannot change {path}, because that belongs to the machine's root; {cure}"
+    return ""
 
 
 def _make_folder(parent: int, name: str) -> None:

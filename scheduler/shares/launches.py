@@ -107,7 +107,7 @@ def _owner_guard(launch: Launch, run: ContainerRun, accounts: set[str]) -> dict[
 
 def _planned(folder: FoundFolder, ids: dict[str, owners.Rows] | None) -> dict[str, Any]:
     place = {"source": folder.source, "target": folder.target, "identity": folder.identity}
-    return place | {"writable": folder.writable, "ids": ids}
+    return place | {"writable": folder.writable, "ids": ids, "note": folder.note}
 
 
 def _uid(user: str, passwd: str) -> int:

@@ -74,6 +74,13 @@ def why_absent(share: Share, source: str) -> str:
     return ""
 
 
+def has_no_owners(device: int) -> bool:
+    """Return whether a device has a FAT file system, where all files have the owner that it was mounted with."""
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    rows = (line.partition(b" - ") for line in read_file("/proc/self/mountinfo").splitlines())
+    return any(mount.split()[2] == number and kind.startswith((b"vfat ", b"exfat ")) for mount, _, kind in rows)
+
+
 def _mount_points() -> set[str]:
     rows = (line.partition(b" - ") for line in read_file("/proc/self/mountinfo").splitlines())
     return {_unescaped(mount.split()[4]) for mount, _, kind in rows if not kind.startswith(b"autofs ")}

@@ -169,6 +169,32 @@ def test_a_process_and_a_container_use_the_real_folders_and_leave_them_as_they_w
     assert state_of(media) | state_of(files) == before
 
 
+@pytest.mark.parametrize("kind", ["container", pytest.param("process", marks=pytest.mark.nightly)])
+def test_an_app_is_not_the_machines_root_in_a_folder_of_roots(node: Daemon, tmp_path: Path, kind: str) -> None:
+    media, files = (write(tmp_path / name, {"song": "la", "key": "private"}, owner=0) for name in ("media", "files"))
+    for folder in (media, files):
+        folder.chmod(0o755)
+        (folder / "song").chmod(0o644)
+        (folder / "key").chmod(0o640)
+    run(node, "shares", "add", str(media))
+    run(node, "shares", "add", str(files), "--writable")
+    start, inside = ("image: box:1\n", "/") if kind == "container" else (SERVER, "")
+    deploy(node, tmp_path / "web", f"name: web\n{start}folders: {{{inside}media: {media}, {inside}files: {files}}}\n")
+    refused_steps = ["cat media/key", "cat files/key", "chmod 666 files/song", "chmod u+s files/new"]
+    done = shell(node, "web", "; ".join([f"cd {inside or '.'}; cp media/song files/new", *refused_steps, "true"]))
+    assert done.out == ""
+    made = (files / "new").stat()
+    assert ((files / "new").read_text(), made.st_uid, made.st_gid, made.st_mode & stat.S_ISUID) == (
+        "la",
+        65533,
+        65533,
+        0,
+    )
+    assert shell(node, "web", f"echo more >> {inside}files/song").status != 0
+    assert (stat.S_IMODE((files / "song").stat().st_mode), media.stat().st_uid) == (0o644, 0)
+    assert "belongs to the machine's root; to allow it, run `chown" in run(node, "apps", "logs", "web").out
+
+
 @pytest.mark.nightly
 def test_a_link_or_a_parent_path_does_not_lead_out_of_a_share(node: Daemon, tmp_path: Path) -> None:
     files, outside = write(tmp_path / "files", {"real/a": "a"}), write(tmp_path / "outside", {"secret": "private"})

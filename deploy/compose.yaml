@@ -23,6 +23,7 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
+  cap_add: [SYS_PTRACE] # for the daemon's filter of the apps' connections; apps get no capability
   security_opt: [no-new-privileges]
   healthcheck:
     test: [CMD, freecloud, health, --ready]

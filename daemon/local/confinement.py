@@ -11,7 +11,7 @@ from mesh.names import NodeId
 from scheduler.runtimes.cgroups import ControlGroups, find_control_groups
 from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import SandboxProbeResult, probe_ladder
-from scheduler.runtimes.sandbox_report import SandboxReport, explain, has_owner_files, inspect_machine
+from scheduler.runtimes.sandbox_report import SandboxReport, explain, has_owner_files, inspect_machine, is_app_container
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +34,7 @@ async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confi
         only=only,
         unsandboxed=config.unsandboxed,
         has_owner_files=not config.hosted and await trio.to_thread.run_sync(has_owner_files, home.root),
+        is_container=config.hosted or is_app_container(),
     )
     machine = await trio.to_thread.run_sync(inspect_machine, home.root)
     return Confinement(groups, probed, explain(probed, machine, only=only, groups=groups))

@@ -1,8 +1,8 @@
 """Finds the strongest sandbox level that works on this machine by testing each one.
 
 The probe runs a small script the way an app is run. The script must be unable to read the daemon's files or reach its
-sockets, and must be able to write to its own folder and listen on its own port. The first level that passes is used,
-with network filtering if that works too.
+sockets, and must be able to write to its own folder and listen on its own port. The first level that passes is used.
+One that cannot hide the machine's files or filter the network needs the owner's consent, except in a container.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ NEEDS_HIDING = (
     "apps could read this machine's world-readable files, because this daemon can use neither a mount namespace nor "
     "Landlock (Linux 5.19)"
 )
+NEEDS_NETWORK_FILTER = "apps could connect to services on this machine: "
 NEEDS_LANDLOCK = f"the kernel does not offer Landlock ABI {confine.LANDLOCK_ABI_MIN}"
 
 SCRIPT = """
@@ -118,6 +119,7 @@ async def probe_ladder(
     only: SandboxLevel | None = None,
     unsandboxed: bool = False,
     has_owner_files: bool = True,
+    is_container: bool = False,
 ) -> SandboxProbeResult:
     """Try the rungs from the best down.
 
@@ -125,18 +127,20 @@ async def probe_ladder(
         folder: Where replicas will live; the probes use a folder of their own in it.
         seed: The node's id: with it, uids differ between nodes of one machine.
         groups: The control groups that this node may make.
-        only: The one rung that the owner wants, which may be none; None: the best that holds.
+        only: The one rung that the owner accepts, even with visible files or an open network; None: the best one.
         unsandboxed: The owner accepts that nothing protects this machine from its apps; used only if no rung holds.
         has_owner_files: False in a container that has only its image, where apps may see all world-readable files.
+        is_container: The node has a container to itself, where apps may have an open network.
     """
     await trio.to_thread.run_sync(lambda: folder.mkdir(mode=0o700, parents=True, exist_ok=True))
     reasons: list[tuple[SandboxLevel, str]] = []
-    must_hide = has_owner_files and only is None and not unsandboxed
+    has_consent = only is not None or unsandboxed
+    must_hide = has_owner_files and not has_consent
     for rung in LADDER if only is None else {only} - {SandboxLevel.NONE}:
         sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups, must_hide=must_hide)
-        if sandbox is not None:
+        if sandbox is not None and (sandbox.brokered or has_consent or is_container):
             return SandboxProbeResult(replace(sandbox, shares_tmp=not has_owner_files), tuple(reasons), why)
-        reasons.append((rung, why))
+        reasons.append((rung, why if sandbox is None else NEEDS_NETWORK_FILTER + why))
     if not unsandboxed:
         return SandboxProbeResult(None, tuple(reasons))
     return SandboxProbeResult(sandbox_without_rung(seed, interpreters()[0], _shim_python()), tuple(reasons))

@@ -18,6 +18,7 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_HIDING,
     NEEDS_IDS,
     NEEDS_LANDLOCK,
+    NEEDS_NETWORK_FILTER,
     NEEDS_ROOT,
     NO_BUBBLEWRAP,
     SandboxProbeResult,
@@ -42,7 +43,7 @@ BWRAP_PROFILE_CURE = (
     "/usr/bin/bwrap flags=(unconfined) { userns, }' >/etc/apparmor.d/bwrap && apparmor_parser -r /etc/apparmor.d/bwrap`"
 )
 HIDING_CURE = "allow mount namespaces (CAP_SYS_ADMIN), or use a kernel with Landlock"
-CONSENT = "or accept that with FREECLOUD_SANDBOX=uid"
+CONSENT = "accept that with FREECLOUD_SANDBOX="
 WSL_CURE = "set networkingMode=nat under [wsl2] in %UserProfile%\\.wslconfig and run `wsl --shutdown` in Windows"
 CONTAINER_CURE = "run the node outside it, or allow namespaces (Docker needs --privileged, which removes its isolation)"
 RUNTIME_FOLDERS = ("proc", "sys", "dev", "etc", "run", "tmp", "usr", "sbin")
@@ -131,12 +132,11 @@ def explain(
     """
     sandbox = probed.sandbox
     is_sandboxed = sandbox is not None and sandbox.rung is not SandboxLevel.NONE
-    explainers = {SandboxLevel.BUBBLEWRAP: _bubblewrap, SandboxLevel.UID: _uid, SandboxLevel.LANDLOCK: _landlock}
     # Running as root is not worth suggesting to someone who has a working sandbox.
     failed = [(rung, error) for rung, error in probed.reasons if error != NEEDS_ROOT or not is_sandboxed]
     if machine.in_container and sandbox is not None and sandbox.rung is SandboxLevel.UID:
         failed = []  # the usual level in a container, and not worth giving up the container's isolation
-    found = [(rung.value, *explainers[rung](error, machine)) for rung, error in failed]
+    found = [(rung.value, *_level(rung, error, machine)) for rung, error in failed]
     if only is not None and not is_sandboxed:
         reason = f"the `sandbox` setting is {only.value}, so no other level was tried"
         found.append(("automatic", reason, "set it to auto"))
@@ -152,6 +152,15 @@ def explain(
             Problem(CGROUPS, f"no cgroup limits on {', '.join(groups.missing())}: {groups.reason}", groups.cure),
         )
     return SandboxReport(takes_apps=sandbox is not None, is_sandboxed=is_sandboxed, problems=problems)
+
+
+def _level(rung: SandboxLevel, error: str, machine: Machine) -> tuple[str, str]:
+    """Return the reason and the cure for a level that is not used."""
+    if error.startswith(NEEDS_NETWORK_FILTER):
+        reason, cure = _network(error.removeprefix(NEEDS_NETWORK_FILTER), machine)
+        return NEEDS_NETWORK_FILTER + reason, ", or ".join(filter(None, (cure, CONSENT + rung.value)))
+    explainers = {SandboxLevel.BUBBLEWRAP: _bubblewrap, SandboxLevel.UID: _uid, SandboxLevel.LANDLOCK: _landlock}
+    return explainers[rung](error, machine)
 
 
 def _bubblewrap(error: str, machine: Machine) -> tuple[str, str]:
@@ -183,7 +192,7 @@ def _uid(error: str, machine: Machine) -> tuple[str, str]:
     if error == NEEDS_ROOT:
         return error, "run the node as root" + (" (Docker: leave out --user)" if machine.in_container else "")
     if error == NEEDS_HIDING:
-        return error, f"{HIDING_CURE}, {CONSENT}"
+        return error, f"{HIDING_CURE}, or {CONSENT}uid"
     if error == NEEDS_IDS:
         return error, "map more ids into the container (rootless: add a range to /etc/subuid and /etc/subgid)"
     if error.startswith(NEEDS_CAPABILITIES):
@@ -252,7 +261,7 @@ def inspect_machine(state_directory: Path) -> Machine:
     return Machine(
         kernel=os.uname().release,
         is_root=os.getuid() == 0,
-        in_container=_is_app_container() or status.get("Seccomp") == "2",
+        in_container=is_app_container() or status.get("Seccomp") == "2",
         apparmor_restricts=_setting("kernel.apparmor_restrict_unprivileged_userns") == "1",
         switches_off=tuple(name for name, _ in USER_NAMESPACE_SWITCHES if _setting(name) == "0"),
         landlock_abi=confine.landlock_abi(),
@@ -265,7 +274,7 @@ def inspect_machine(state_directory: Path) -> Machine:
 
 def has_owner_files(state_directory: Path) -> bool:
     """Return False in a container into which nothing is mounted besides its state and the runtime's files. Blocks."""
-    if not _is_app_container():
+    if not is_app_container():
         return True
     state = state_directory.resolve()
     mounted = (Path(os.fsdecode(line.split()[4])) for line in read_file("/proc/self/mountinfo").splitlines())
@@ -273,7 +282,8 @@ def has_owner_files(state_directory: Path) -> bool:
     return any(path.parts[1] not in RUNTIME_FOLDERS for path in others)
 
 
-def _is_app_container() -> bool:
+def is_app_container() -> bool:
+    """Return whether Docker, podman or Kubernetes runs this process."""
     has_marker = any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv"))
     return has_marker or "KUBERNETES_SERVICE_HOST" in os.environ
 

@@ -16,7 +16,7 @@ from cli.commands.doctor import _daemon, _sandbox
 from daemon.client import Client
 from daemon.version import VERSION
 from scheduler.runtimes.cgroups import ControlGroups
-from scheduler.runtimes.sandbox import SandboxLevel
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
     NEEDS_CGROUPS,
@@ -216,5 +216,29 @@ def test_only_a_container_without_further_mounts_has_no_files_of_the_owner(
     places = ("/", "/proc", "/dev/shm", "/etc/hosts", "/data", mounted)
     table = "".join(f"30 20 0:1 / {place} rw - ext4 /dev/sda rw\n" for place in places).encode()
     monkeypatch.setattr("scheduler.runtimes.sandbox_report.read_file", lambda path: table)
-    monkeypatch.setattr("scheduler.runtimes.sandbox_report._is_app_container", lambda: is_container)
+    monkeypatch.setattr("scheduler.runtimes.sandbox_report.is_app_container", lambda: is_container)
     assert has_owner_files(Path("/data/node")) is expected
+
+
+@pytest.mark.parametrize(
+    ("options", "takes_apps"),
+    [
+        ({}, False),
+        ({"only": SandboxLevel.BUBBLEWRAP}, True),
+        ({"unsandboxed": True}, True),
+        ({"is_container": True}, True),
+    ],
+)
+async def test_an_open_network_needs_consent_outside_a_container(
+    options: dict, takes_apps: bool, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def only_open(rung: SandboxLevel, *_: object, **__: object) -> tuple[Sandbox, str]:
+        return replace(bare_sandbox(), rung=rung), "cannot enable seccomp notifications: Invalid argument"
+
+    monkeypatch.setattr("scheduler.runtimes.sandbox_probe.probe_rung", only_open)
+    probed = await probe_ladder(home / "apps", seed="test", **options)
+    assert probed.rung == ("bubblewrap, open network" if takes_apps else "none")
+    if not takes_apps:
+        line = explain(probed, replace(LAPTOP, kernel="5.4.0")).warnings()[1]
+        assert "apps could connect to services on this machine: blocking that needs Linux 5.9" in line
+        assert "upgrade the kernel, or accept that with FREECLOUD_SANDBOX=bubblewrap" in line

@@ -45,7 +45,7 @@ class Addresses(TypedDict):
 class SandboxProblem(TypedDict):
     """Why a sandbox level or the network filter is unavailable on a node."""
 
-    part: str  # bubblewrap, uid, landlock, network (filter), cgroups, services (`uses`) or automatic (choice of level)
+    part: str  # bubblewrap, uid, landlock, network, files, cgroups, services (`uses`) or automatic (choice of level)
     reason: str  # The cause
     cure: str  # What the node's owner can do about it; may be empty
 

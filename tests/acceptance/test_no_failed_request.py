@@ -120,7 +120,7 @@ def test_a_daemon_that_gets_sigterm_finishes_the_responses_that_pass_through_it(
         wait_until("the app has the requests", lambda: len(list(work.glob("held-*"))) == len(others))
         holder.signal_daemon(signal.SIGTERM)
         wait_until("it takes no more requests", lambda: port not in {number for _, number in holder.listens()})
-        (work / "released").touch()
+        (work / "released.tmp").touch()
         assert [response.result()[0] for response in responses] == [200] * len(others)
     wait_until("it has exited", lambda: holder.pid is None)
     assert holder.up().status == 0

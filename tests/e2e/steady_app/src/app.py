@@ -35,8 +35,8 @@ class Handler(BaseHTTPRequestHandler):
         if self.path == "/stream":
             self.stream()
             return
-        while self.path == "/held" and not os.access("released", os.F_OK):
-            Path(f"held-{threading.get_ident()}").touch()
+        while self.path == "/held" and not os.access("released.tmp", os.F_OK):
+            Path(f"held-{threading.get_ident()}.tmp").touch()  # a name that the node does not take for data
             time.sleep(PIECE_S)
         if self.path == "/slow":
             time.sleep(SLOW_S)

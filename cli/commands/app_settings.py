@@ -13,13 +13,13 @@ from cli.options import client_of
 from cli.project.env_file import read_env_files
 from daemon.client import segment
 from mesh.errors import UsageError
-from scheduler.manifest.masking import HIDDEN
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App, ReleaseDetails, Releases, Setting, SettingsPlan
 
 SHOWN_DEFAULTS = ("resources.cpu", "resources.memory", "resources.disk")
 ORIGINS = {"manifest": "app.yaml"}
+HIDDEN = "(hidden)"
 COMMIT_DIGITS = 12
 DIGEST_CHARACTERS = len("sha256:") + 12
 

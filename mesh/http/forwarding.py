@@ -173,7 +173,7 @@ def prefixed_fields(
 
 def private_fields(fields: ResponseFields) -> ResponseFields:
     """Forbid shared caches, such as a CDN, to keep a response (RFC 9111 5.2.2.7). A browser may still keep it."""
-    headers: Headers = []
+    headers = []
     for line in fields.lines.splitlines():
         name, _, value = line.partition(b": ")
         if not name.endswith(_CDN_CACHE_HEADERS):  # such as Cloudflare-CDN-Cache-Control

@@ -132,7 +132,7 @@ async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: st
     package = manager_package(project, manager)
     scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
     install = ("npm", "install", "--global", "--loglevel=error", *scripts)
-    command = (*install, package, "--prefix")
+    command: Sequence[str] = (*install, package, "--prefix")
     if expected := declared_hash(project, package):
         command = ("/bin/sh", "-c", WITH_HASH, package, *expected, *install, "--prefix")
     await fetch_tool(workspace, package, command, workspace.install_variables(), version_of=workspace.tools.name)

@@ -8,7 +8,7 @@ import pytest
 
 from bench.meshes import scratch
 from daemon.apps.catalog.shipped import FOLDER
-from tests.e2e.catalog import node_red, synapse, valkey
+from tests.e2e.catalog import ihatemoney, node_red, synapse, valkey
 from tests.e2e.cluster import wait_until
 from tests.e2e.reference import PATIENT, missing, reference_mesh
 from tests.e2e.reference.commands import run
@@ -120,6 +120,16 @@ def test_only_a_new_password_signs_out_the_devices_of_synapse(mesh, tmp_path):
     with mesh.login("synapse") as login, synapse.session(login) as (http, _):
         assert http.get(f"{synapse.API}/devices/{device['device_id']}").status_code == 404
     mesh.read("synapse", "updated")
+
+
+def test_only_a_new_password_signs_out_the_administrator_of_i_hate_money(mesh):
+    mesh.install("ihatemoney")
+    with mesh.login("ihatemoney") as login, ihatemoney.session(login, login.password) as browser:
+        run(mesh.node, "apps", "restart", "ihatemoney")
+        assert browser.get("/dashboard").status_code == 200
+        reset_password(mesh, "ihatemoney")
+        assert browser.get("/dashboard").headers["location"].startswith("/admin")
+    mesh.read("ihatemoney", "installed")
 
 
 def test_the_data_channel_of_a_node_red_dashboard_needs_the_password(mesh, tmp_path):

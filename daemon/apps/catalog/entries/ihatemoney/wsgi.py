@@ -36,6 +36,9 @@ settings.update(
 settings.from_prefixed_env("IHATEMONEY")
 app = create_app(SimpleNamespace(**settings))
 
+# A new password ends all sessions, because a cookie can make its holder the administrator. Invitations stay valid.
+app.session_interface.salt = f"cookie-session:{os.environ['ADMIN_PASSWORD']}"
+
 
 @app.before_request
 def hide_demo() -> None:

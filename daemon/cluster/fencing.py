@@ -208,9 +208,14 @@ def _rejection_error(error: RefusedError, *, is_alone: bool) -> ResyncRequired |
 
 
 async def announce(ledger: Ledger, node_id: NodeId, settings: MemberSettings, change_signal: ChangeSignal) -> None:
-    """Propose an update of this node's member record if its addresses, settings or feature level have changed."""
-    member = ledger.state.members.get(node_id)
-    if member is not None and (change := member_update(member, settings)) is not None:
+    """Propose an update of this node's member record if its addresses, settings or feature level have changed.
+
+    A node that has just joined waits for that record, which its copy of the cluster state may still lack.
+    """
+    while (member := ledger.state.members.get(node_id)) is None:
+        with trio.move_on_after(RETRY_AFTER_S):
+            await change_signal.wait_after(change_signal.count)
+    if (change := member_update(member, settings)) is not None:
         await _propose_with_retry(ledger, change, change_signal)
 
 

@@ -16,6 +16,7 @@ from daemon.apps.compose import keys
 from daemon.apps.compose.environment import EnvironmentReader
 from daemon.apps.compose.files import Files, argument, folder_of, path_of
 from daemon.apps.compose.inactive import mounted_folders, secret_files
+from daemon.apps.compose.labels import check_labels
 from daemon.apps.compose.mounts import MountReader
 from daemon.apps.compose.names import app_name, project_name
 from daemon.apps.compose.network import read_networks, read_ports
@@ -124,6 +125,7 @@ def read_project(
     for key, node in active.items():
         with report.collecting():
             services[key] = _service(key, node, top, active, files, project)
+    check_labels(active, files)
     inactive = {key: node for key, node in top.at("services").entries().items() if key not in active}
     _note_unused_source(active, inactive, report)
     return Project(

@@ -34,7 +34,7 @@ def normalized(service: Node) -> Node:
             if all(isinstance(each.value, str) for _, each in hosts):
                 entries[name] = replace(node, value=[each.made(f"{host}={each.value}") for host, each in hosts])
         elif name in (*_PAIRS, *_NAMES):
-            entries[name] = _as_mapping(node, has_values=name in _PAIRS)
+            entries[name] = as_mapping(node, has_values=name in _PAIRS)
     return replace(service, value=entries)
 
 
@@ -45,11 +45,11 @@ def _one_or_more(node: Node) -> list[Node]:
 def _with_args(build: Node) -> Node:
     if not isinstance(build.value, dict):
         return build
-    pairs = {name: _as_mapping(node, has_values=True) for name, node in build.value.items() if name in _PAIRS}
+    pairs = {name: as_mapping(node, has_values=True) for name, node in build.value.items() if name in _PAIRS}
     return replace(build, value=build.value | pairs)
 
 
-def _as_mapping(node: Node, *, has_values: bool) -> Node:
+def as_mapping(node: Node, *, has_values: bool) -> Node:
     """Convert a list of `NAME=VALUE` or `NAME`. A list with other items stays, and its reader refuses it."""
     if not isinstance(node.value, list) or not all(isinstance(item.value, str) for item in node.value):
         return node

@@ -12,7 +12,7 @@ from mesh.errors import UsageError
 PROBLEMS_SHOWN_MAX = 50
 
 EVERY_OPTIONAL = "unsupported"
-"""In `--without`, stands for all optional keys that the files have now."""
+"""In `--without`, stands for all optional keys that the files have now, except labels that restrict access."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,9 @@ class ComposeError(UsageError):
         if names:
             flags = " ".join(f"--without {shlex.quote(name)}" for name in names)
             hint = f"if the program can do without {'these keys' if names[1:] else 'this key'}, add `{flags}`"
-            hint += f", or `--without {EVERY_OPTIONAL}` for all of them" * (len(names) > 1)
+            hint += f", or `--without {EVERY_OPTIONAL}` for all of them" * (
+                len(names) > 1 and not any(map(_is_label, names))
+            )
         what = f"the compose project has {count} problem{'s' * (count != 1)}"
         super().__init__(what, why="\n".join(lines), hint=hint)
 
@@ -93,7 +95,7 @@ class Report:
     def unsupported(self, place: Place, key: str, what: str, hint: str = "", *, item: str = "") -> None:
         """Refuse a key, or one item of its list, unless the user does without it. The caller skips it either way.
 
-        This is only for a key that gives a container more than it gets by default, never for one that restricts it.
+        This is only for a key that gives a container more than it gets by default, and for a proxy's labels.
         """
         name = printable(key.removeprefix("services.") + f"={item[:200]}" * bool(item))
         if self.may_leave_out(name):
@@ -116,7 +118,13 @@ def refusal(place: Place, key: str, what: str, hint: str = "") -> ComposeError:
 
 def is_named(name: str, without: Collection[str]) -> bool:
     """Check whether `--without` names an optional key: exactly, by the list that it is in, or as one of all."""
-    return any(each in without for each in (name, name.partition("=")[0], EVERY_OPTIONAL))
+    if name in without or name.partition("=")[0] in without:
+        return True
+    return EVERY_OPTIONAL in without and not _is_label(name)
+
+
+def _is_label(name: str) -> bool:
+    return name.partition("=")[0].endswith(".labels")
 
 
 def printable(text: str) -> str:

@@ -4,7 +4,7 @@ import { command } from "@/lib/command";
 import { readManifest, withEdits } from "@sdk/source/manifest";
 import { ENV_FILE, IMPORTED } from "@sdk/source/select";
 
-import { filesOf, profilesOf } from "./compose";
+import { filesOf, profilesOf, withoutOf } from "./compose";
 import { type ComposeOptions, type Draft, type Review, textOf } from "./machine";
 import type { Secrets } from "./secrets";
 import { defaultManifest, type Project } from "./source/project";
@@ -76,6 +76,7 @@ export function composeCommand(project: Project, options: ComposeOptions): strin
     ...filesOf(project, options),
     ...(name ? ["--name", name] : []),
     ...profilesOf(options).flatMap((profile) => ["--profile", profile]),
+    ...withoutOf(options).flatMap((key) => ["--without", key]),
     ...Object.entries(folders).flatMap(([path, choice]) => [
       choice === "empty" ? "--start-empty" : `--${choice}-folder`,
       path,

@@ -77,6 +77,11 @@ export function profilesOf(options: ComposeOptions): string[] {
   return options.profiles.split(/[\s,]+/).filter(Boolean);
 }
 
+/** Return the unsupported keys that the user does without. Pasted flags and their quotes are dropped. */
+export function withoutOf({ without = "" }: ComposeOptions): string[] {
+  return without.split(/[\s,`']+/).filter((word) => word && word !== "--without");
+}
+
 /** Return the files to name. Without any, the node also finds the override file, as Docker does. */
 export function filesOf(project: Project, { file }: ComposeOptions): string[] {
   return file === COMPOSE_NAMES.find((name) => project.composeFiles.includes(name)) ? [] : [file];
@@ -91,6 +96,7 @@ export async function planCompose(project: Project, options: ComposeOptions, sig
     name,
     files: filesOf(project, options),
     profiles: profilesOf(options),
+    without: withoutOf(options),
     variables: Object.fromEntries(parseEnv(options.variables, "Variables").values),
     folders,
     prune,

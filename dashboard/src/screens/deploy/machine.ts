@@ -41,6 +41,7 @@ export interface ComposeOptions {
   file: string;
   name: string;
   profiles: string;
+  without?: string;
   /** The lines of a .env file. */
   variables: string;
   /** "import" or "ship", by the folder's path. */

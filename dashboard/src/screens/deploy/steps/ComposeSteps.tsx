@@ -43,9 +43,9 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
     event.preventDefault();
     if (!planned) answer({});
   };
-  const text = (key: "name" | "profiles" | "variables") => ({
+  const text = (key: "name" | "profiles" | "variables" | "without") => ({
     className: "font-mono",
-    value: options[key],
+    value: options[key] ?? "",
     onChange: (event: { target: { value: string } }) => change({ [key]: event.target.value }),
   });
   const plan = planned?.plan;
@@ -65,6 +65,15 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
           <Field label="Variables" hint="NAME=value lines, which override .env." className="sm:col-span-2">
             <Textarea {...text("variables")} rows={2} spellCheck={false} />
           </Field>
+          {(state.error?.code === "compose.invalid" || options.without !== undefined) && (
+            <Field
+              label="Deploy without"
+              hint="Paste the keys that the error names after --without. A label that is left out protects nothing."
+              className="sm:col-span-2"
+            >
+              <Textarea {...text("without")} rows={2} spellCheck={false} />
+            </Field>
+          )}
         </CardContent>
       </Card>
       <ProblemAlert error={state.error} />

@@ -244,7 +244,7 @@ def add_exposure_flags(group: Any) -> None:
     group.add_argument(
         "--expose",
         metavar="WHICH",
-        help="apps for outside visitors: public (default: public apps, and others at their own domains) or all",
+        help="apps for outside visitors: public (default: public apps, and others at their public domains) or all",
     )
     group.add_argument(
         "--inside",

@@ -35,6 +35,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     ):
         command = verb(place, word, summary, run, f"freecloud domains {word} shop.example.com")
         about(command, "name", "domain", metavar="DOMAIN", help="as `domains list` shows it")
+        if run is remove_domain:
+            command.add_argument("--release", action="store_true", help="let apps have a name of the dashboard")
 
 
 def add_domain(options: argparse.Namespace) -> int:
@@ -55,6 +57,8 @@ def add_domain(options: argparse.Namespace) -> int:
     if domain.get("dashboard"):
         who = "inside visitors" if domain.get("inside") else "anyone who reaches that node"
         output.note(f"{who} can open the sign-in page; create an account with `freecloud users add NAME`")
+    elif domain.get("inside") and not domain.get("access"):
+        output.note(f"only inside visitors can use {domain['name']}")
     if domain["certificate"]["state"] == "pending":
         output.note("a certificate is being ordered; see `freecloud domains list`")
     if access := domain.get("access"):
@@ -94,11 +98,14 @@ def list_domains(options: argparse.Namespace) -> int:
 
 
 def remove_domain(options: argparse.Namespace) -> int:
-    answer: DomainRemoved = client_of(options).delete(_path(options.name))
+    query = {"release": "true"} if options.release else {}
+    answer: DomainRemoved = client_of(options).call("DELETE", _path(options.name), query=query)
     if options.json:
         output.result(answer)
     else:
         output.note(f"removed {answer['name']}" + (f" from app {answer['app']}" if answer["app"] else ""))
+        if answer.get("reserved"):
+            output.note("the name stays reserved, because an app there could ask for passwords; --release frees it")
         if restart := answer.get("restart"):
             output.note(restart)
     return 0
@@ -121,6 +128,8 @@ def retry_domain(options: argparse.Namespace) -> int:
 
 
 def _use(domain: Domain) -> str:
+    if domain.get("reserved"):
+        return "reserved"
     if domain.get("dashboard"):
         return "the dashboard, inside only" if domain.get("inside") else "the dashboard"
     return f"a redirect to {domain['redirect']}" if "redirect" in domain else "webhooks"

@@ -31,7 +31,7 @@ TOKEN_CHARS_MAX = 4096
 FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("expose", "inside", "domain_suffix", "https", "front", "acme_directory", "acme_email", "acme_ca_bundle"),
-    *("expose_dns", "names", "s3_url", "tls_cert", "tls_key"),
+    *("expose_dns", "ingress_names", "names", "s3_url", "tls_cert", "tls_key"),
     *("public_url", "stun", "webrtc", "discovery", "timing", "peers", "local_ports"),
     *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror", "local_git_hosts"),
 )
@@ -110,6 +110,9 @@ def _configure_domains(parser: argparse.ArgumentParser) -> None:
         "domains and HTTPS", "These are remembered for later starts.\nThe value `off` clears one."
     )
     group.add_argument("--domain-suffix", metavar="DOMAIN", help="serve every app as NAME.DOMAIN")
+    group.add_argument(
+        "--ingress-names", metavar="HOST[,...]", help="further names of this node, for private apps at /apps/NAME/"
+    )
     group.add_argument(
         "--https",
         metavar="HOST:PORT",

@@ -10,6 +10,7 @@ from cli.upgrade.machines import Machine
 from cli.upgrade.source import Source
 from daemon.base.escaping import one_line
 from mesh.errors import FailedError
+from mesh.home_names import is_home_name
 
 PRIVATE_BY_DEFAULT = 31
 """The feature level of the release that changes access."""
@@ -36,6 +37,7 @@ def access_changes(machines: Sequence[Machine], source: Source) -> list[str]:
     notices = []
     try:
         notices += closed_apps(get)
+        notices += closed_domains(get)
     except FailedError as error:  # an upgrade may be the cure for a node that does not answer
         notices.append(f"cannot tell which apps outside visitors will no longer reach: {error}")
     try:
@@ -64,6 +66,34 @@ def closed_apps(get: Get) -> list[str]:
                 f"outside visitors will no longer reach {app['name']} at {', '.join(places)}; "
                 f"to publish it, run `freecloud apps set {app['name']} public=true`"
             )
+    return notices
+
+
+def closed_domains(get: Get) -> list[str]:
+    """Name the domains that will no longer open their app: those of a home network, and those with `public: false`."""
+    owned: dict[str, list[str]] = {}
+    for domain in get("/v1/domains")["domains"]:
+        if domain["app"] and domain["source"] != "suffix":
+            owned.setdefault(domain["app"], []).append(domain["name"])
+    notices, uncertain = [], []
+    for name, domains in owned.items():
+        app = get(f"/v1/apps/{name}")
+        if _setting(app, "public") == "true" or "`--expose all`" in app.get("access", ""):
+            continue
+        is_stored = any((each["key"], each["origin"]) == ("public", "stored") for each in app.get("settings", ()))
+        closed = domains if is_stored else list(filter(is_home_name, domains))
+        if closed:
+            notices.append(
+                f"outside visitors will no longer reach {name} at {', '.join(closed)}; "
+                f"to publish it, run `freecloud apps set {name} public=true`"
+            )
+        if closed != domains and not app.get("project"):
+            uncertain.append(name)  # the old API does not tell a stated `false` from the default
+    if uncertain:
+        notices.append(
+            f"if the app.yaml of {' or '.join(uncertain)} says `public: false`, outside visitors will no longer reach "
+            "that app at its domains; to keep them open, delete that line and deploy"
+        )
     return notices
 
 

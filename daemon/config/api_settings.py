@@ -1,4 +1,4 @@
-"""A node's settings for the host names and the TLS certificate of its API and its S3 port.
+"""A node's settings for its host names, and for the TLS certificate of its API and its S3 port.
 
 Like the API's address, a value given by flag or environment variable is saved for later starts. The value `off` clears
 a saved setting.
@@ -18,7 +18,7 @@ from mesh.errors import UsageError
 from scheduler.manifest.domain_names import normalize_domain
 
 CERTIFICATE_SETTINGS = ("tls_cert", "tls_key")
-API_SETTINGS = ("names", "s3_url", *CERTIFICATE_SETTINGS)
+API_SETTINGS = ("names", "ingress_names", "s3_url", *CERTIFICATE_SETTINGS)
 REMEMBERED = "api.json"
 
 NAMES_MAX = 32
@@ -36,6 +36,7 @@ class ApiSettings:
     certificate_is_given: bool = False  # by a flag or a variable of this start
     remembered: tuple[tuple[str, str], ...] = ()
     s3_url: str = ""  # the origin that leads to the S3 port, such as that of a reverse proxy
+    ingress_names: tuple[str, ...] = ()  # further hosts under which the ingress serves private apps
 
 
 def load_api_settings(
@@ -64,6 +65,7 @@ def load_api_settings(
         certificate_is_given=certificate is not None and not given.keys().isdisjoint(CERTIFICATE_SETTINGS),
         remembered=to_remember(remembered),
         s3_url=_s3_url(values["s3_url"]) if "s3_url" in values else "",
+        ingress_names=_names(values.get("ingress_names", ""), "ingress_names"),
     )
 
 
@@ -95,18 +97,20 @@ def _s3_url(value: object) -> str:
     return f"{scheme}://{_name(rest, 's3_url')}".removesuffix(":443" if scheme == "https" else ":80")
 
 
-def _names(value: object) -> tuple[str, ...]:
+def _names(value: object, setting: str = "names") -> tuple[str, ...]:
     items = value if isinstance(value, list) else [value]
     if not all(isinstance(item, str) for item in items):
-        raise UsageError("names must be a list of host names", hint='for example, names = ["cloud.example.com"]')
+        raise UsageError(
+            f"{setting} must be a list of host names", hint=f'for example, {setting} = ["cloud.example.com"]'
+        )
     texts = (text.strip() for item in items for text in str(item).split(","))
-    names = tuple(dict.fromkeys(_name(text) for text in texts if text))
+    names = tuple(dict.fromkeys(_name(text, setting) for text in texts if text))
     if len(names) > NAMES_MAX:
-        raise UsageError(f"names has {len(names)} entries", why=f"the limit is {NAMES_MAX}")
+        raise UsageError(f"{setting} has {len(names)} entries", why=f"the limit is {NAMES_MAX}")
     return names
 
 
-def _name(text: str, setting: str = "names") -> str:
+def _name(text: str, setting: str) -> str:
     try:
         if "/" in text:
             raise ValueError("give the host name only, without a scheme or path")

@@ -89,7 +89,7 @@ def _describe(services: AppComponents, principal: Principal, request: RollbackRe
     answer: RolledBack = {
         "name": name,
         "release": planned.release.number,
-        "changes": rollback_changes(services.scheduler.manifest_of(name), planned.manifest, principal),
+        "changes": rollback_changes(state.releases[name, state.apps[name].current], planned.manifest, principal),
         "kept": planned.kept,
         "secrets": secrets,
         "warnings": warnings,

@@ -59,6 +59,7 @@ class IngressConfig:
     uploads_bytes_a_second: int = CROWD_BYTES_A_SECOND  # of many together, while others ask
     inside: tuple[Network, ...] | None = None  # the visitors who get private apps; None treats all visitors alike
     allow_inside: tuple[Network, ...] = ()  # the meaning of `inside` in an app's `http.allow`
+    own_names: frozenset[str] | None = None  # the hosts that get private apps at /apps/NAME/; None accepts any
     api_body_bytes_max: int = DEFAULT_LIMITS.body_bytes_max  # at the dashboard's domain
     http: HttpLimits = field(default_factory=HttpLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)

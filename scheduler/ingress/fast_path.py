@@ -114,6 +114,8 @@ class IngressFastPath:
             guard = route.guard
             if guard and (guard.has_password or not guard.allows(request, endpoints, context.config.allow_inside)):
                 return None
+            if guard and context.is_public and asked.prefix:
+                return None  # the ingress checks the Host
             if route.http.sticky:
                 if (named := named_replica(token_in(request, route.name), targets)) is None:
                     return None  # the response needs a cookie, or the replica is behind a trusted node

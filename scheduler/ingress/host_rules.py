@@ -31,8 +31,8 @@ class HostRules:
             host, path = split_domain(name)
             self._by_host.setdefault(host, {})[path.encode()] = name
         for name, destination in entries.items():
-            if isinstance(destination, Hooks | Dashboard):  # a rollback may bring back an app's path on this host
-                self._by_host[name] = {b"": name}
+            if isinstance(destination, Hooks | Dashboard) or destination is Unrouted.RESERVED:
+                self._by_host[name] = {b"": name}  # a rollback may bring back an app's path on this host
 
     def find(self, host: str, path: bytes) -> Destination | Redirect | None:
         """Return None for a host that has no rules."""
@@ -49,6 +49,10 @@ class HostRules:
     def domain_at(self, host: str, path: bytes) -> str | None:
         """Return the domain that a request matches; "" if no domain has its path, and None if none has its host."""
         return self._match(tables, path) if (tables := self._tables(host)) else None
+
+    def domains_of(self, host: str) -> list[str]:
+        """Return the domains that a request for this host can match."""
+        return [name for table in self._tables(host) for name in table.values()]
 
     def _tables(self, host: str) -> list[dict[bytes, str]]:
         exact = self._by_host.get(host)

@@ -28,9 +28,9 @@ from scheduler.ingress.demand import Demands
 from scheduler.ingress.fast_path import FastPathRequest, IngressFastPath
 from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.local import LocalReplicas
-from scheduler.ingress.public_names import PublicNames, is_for_own_domain, names_of_apps
+from scheduler.ingress.public_names import PublicNames, is_for_own_domain, is_known_host, names_of_apps
 from scheduler.ingress.request_log import End, IngressStatistics, RequestLog, RequestRecord
-from scheduler.ingress.routes import AppRoute, RouteTable, Target
+from scheduler.ingress.routes import PATH_PREFIX, AppRoute, RouteTable, Target
 from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
@@ -153,14 +153,24 @@ class Ingress:
         """
         if endpoints.via is not None and endpoints.via is not Via.PROXY:
             return self._public
-        if not endpoints.is_app:
-            if self._inside is None:
-                return self.context
-            if self._inside.admits(request, endpoints):
-                return self._all
+        if self._gets_all(request, endpoints):
+            return self._public if self._is_host_unknown(request) else self._all
         # A request for a domain matches that same domain in the full table, so it can reach no other app.
         is_own_domain = is_for_own_domain(self._all.names, request, self._all.routes.apps)
         return self._all if is_own_domain and not self._is_gateway else self._public
+
+    def _gets_all(self, request: RequestHead, endpoints: Endpoints) -> bool:
+        """Check whether the visitor may reach private apps."""
+        if endpoints.is_app or endpoints.via not in (None, Via.PROXY):
+            return False
+        return not self._is_gateway if self._inside is None else self._inside.admits(request, endpoints)
+
+    def _is_host_unknown(self, request: RequestHead) -> bool:
+        """Check the Host of a request for `/apps/NAME/`. Every other way to an app needs one of its names anyway."""
+        own_names = self.config.own_names
+        if own_names is None or not request.path.startswith(PATH_PREFIX):
+            return False
+        return not is_known_host(self._all.names, own_names, request.host)
 
     def private_copy(self, target: Target) -> Ingress:
         """Return an ingress with the same host names and its own counters, which reaches only this replica.
@@ -168,7 +178,7 @@ class Ingress:
         It keeps no connection open, so it need not be run.
         """
         config = replace(self.config, inside=None, allow_inside=(ip_network("127.0.0.1"),))  # it may read debug pages
-        copy = Ingress(config, self._upstreams, random.Random())
+        copy = Ingress(replace(config, own_names=None), self._upstreams, random.Random())
         copy.set_routes(RouteTable({target.app: AppRoute(target.app, (target,), (), 0)}))
         copy.set_names(self._all.names)
         copy.pool.drop_others(())
@@ -228,6 +238,8 @@ class Ingress:
         context = self.context_for(exchange.request, exchange.endpoints) if taken is None else taken.context
         tracer = self._shortcut.tracer
         serving = (tracer and tracer.serving(context, exchange, taken)) or self._serving(context, exchange, taken)
+        if context.is_public and self._is_host_unknown(exchange.request):
+            serving.is_host_unknown = self._gets_all(exchange.request, exchange.endpoints)
         try:
             await serving.run()
         except HttpRefused:

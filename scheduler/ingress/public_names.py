@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
+from mesh.home_names import is_home_name
 from mesh.http.messages import Endpoints, RequestHead, Via
 from mesh.http.proxies import client_scheme
 from scheduler.ingress.host_rules import HostRules, split_entries
-from scheduler.ingress.routes import AppMatch, Destination, Hooks, HostRedirect, Unrouted, host_name
+from scheduler.ingress.routes import AppMatch, Destination, Hooks, HostRedirect, Unrouted, find_app, host_name
 from scheduler.manifest.domain_names import split_domain, wildcard_of
 
 CHALLENGE_PATH = b"/.well-known/acme-challenge/"
 """RFC 8555, section 8.3."""
+
+_IP_ADDRESS = re.compile(r"[0-9.]+|\[.*\]")
+"""A browser looks up no such host in DNS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +32,11 @@ class PublicNames:
     secure_host: str = ""  # the host of this gateway's public URL, once the node has a certificate for it
     own_domains: Container[str] = ()  # the domains that were given to an app, and do not come from a suffix
     rules: HostRules | None = None  # for the domains that are not in `hosts`
+    inside_domains: Container[str] = ()  # those of `own_domains` that do not open their app to outside visitors
+    members: frozenset[str] = frozenset()  # the names of the mesh's nodes, and the hosts of their addresses
+
+    def opens_app(self, domain: str) -> bool:
+        return domain in self.own_domains and domain not in self.inside_domains
 
 
 def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:
@@ -36,7 +46,7 @@ def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:
     """
     entries: dict[str, Destination] = {**names.hosts, **(names.rules.entries if names.rules else {})}
     shown: dict[str, Destination] = {f"{app}.{suffix}": AppMatch(app, b"") for app in apps for suffix in names.suffixes}
-    shown |= {name: each for name, each in entries.items() if not isinstance(each, AppMatch) or each.app in apps}
+    shown |= {name: each for name, each in entries.items() if _is_shown(name, each, apps)}
     taken = {split_domain(name)[0] for name in shown}
     for name in entries.keys() - shown.keys():
         host = split_domain(name)[0]
@@ -46,8 +56,14 @@ def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:
     return replace(names, hosts=hosts, suffixes=(), rules=rules)
 
 
+def _is_shown(name: str, destination: Destination, apps: Container[str]) -> bool:
+    if isinstance(destination, AppMatch):
+        return destination.app in apps
+    return not (isinstance(destination, HostRedirect) and is_home_name(name))
+
+
 def is_for_own_domain(names: PublicNames, request: RequestHead, apps: Container[str]) -> bool:
-    """Check whether a request is for a domain that was given to one of these apps, or for a path that no app has.
+    """Check whether a request is for a domain that opens one of these apps, or for an unused path on its host.
 
     Among the public names, the host of such a path could be unknown, and would then serve `/apps/NAME/`.
     """
@@ -57,9 +73,26 @@ def is_for_own_domain(names: PublicNames, request: RequestHead, apps: Container[
         if (domain := names.rules.domain_at(name, request.path)) is None:
             return False
         if not domain:
-            return True
+            return any(map(names.opens_app, names.rules.domains_of(name)))
         name, found = domain, names.rules.entries[domain]
-    return isinstance(found, AppMatch) and found.app in apps and name in names.own_domains
+    return isinstance(found, AppMatch) and found.app in apps and names.opens_app(name)
+
+
+def is_known_host(names: PublicNames, own_names: frozenset[str], sent: bytes) -> bool:
+    """Check whether a Host header is an IP address, or a name of a node or an app.
+
+    In DNS rebinding, a web page points its own name at the node, and then reads what an inside visitor would get.
+
+    Args:
+        own_names: The names of this node's machine, and those in its settings.
+    """
+    host = host_name(sent)
+    if not host or _IP_ADDRESS.fullmatch(host) or host.endswith(".localhost") or host in names.suffixes:
+        return True
+    spellings = {host, host.partition(".")[0]} if is_home_name(host) else {host}
+    if not (spellings.isdisjoint(own_names) and spellings.isdisjoint(names.members)):
+        return True
+    return find_app(sent, b"/", names.suffixes, names.hosts, names.rules) is not None
 
 
 def needs_https(asked: AppMatch | Hooks, request: RequestHead, endpoints: Endpoints, secure_host: str = "") -> bool:

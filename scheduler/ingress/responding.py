@@ -201,6 +201,12 @@ class IngressResponder:
         hint += ", or add this host with `freecloud domains add`"
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
+    async def _refuse_host(self) -> None:
+        """Answer an inside visitor at an unknown host. It may be a foreign page, so this names no app."""
+        title = "private apps are not served under this host name, because the node does not know it"
+        hint = "use the node's IP address, or restart the node with this name in --ingress-names"
+        await self._answer(End.NO_APP, 404, title, "ingress.unknown-host", hint=hint)
+
     async def _answer_visitor(self, asked: AppMatch | None) -> None:
         """Answer an outside visitor who names no public app. Nothing here depends on whether a private one exists."""
         request, apps = self._request, sorted(self._context.routes.apps)
@@ -211,7 +217,7 @@ class IngressResponder:
             title = f"app {self._app} not found" if self._app else "this URL does not match any app"
             hint = "a gateway serves only apps with `public: true`, at /apps/NAME/ and at their domains"
             if self._context.config.http.gateway is None and self._exchange.endpoints.via is not Via.GATEWAY:
-                hint = "outside visitors get only apps with `public: true`, and other apps at their own domains"
+                hint = "outside visitors get only apps with `public: true`, and other apps at their public domains"
             await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
         elif len(apps) == 1:
             await self._redirect(Redirect(PATH_PREFIX + apps[0].encode() + b"/"), 302)

@@ -209,6 +209,7 @@ class Unrouted(Enum):
     """The reason that a request for a host with rules reaches no app."""
 
     NOWHERE = "nowhere"  # no app has its path, or none that the visitor may know of
+    RESERVED = "reserved"  # the host has served the dashboard
     AMBIGUOUS = "ambiguous"  # a web framework could take its path for that of another app
 
 

@@ -48,6 +48,9 @@ RESTART_POLL_S = 0.25
 class ProxyRequest(IngressResponder):
     """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
 
+    is_host_unknown = False
+    """Whether the visitor gets only public apps because of the request's Host."""
+
     def __init__(self, context: IngressContext, exchange: Exchange, taken: FastPathRequest | None) -> None:
         super().__init__(context, exchange)
         self._taken = taken
@@ -142,6 +145,9 @@ class ProxyRequest(IngressResponder):
             await self._answer_without_app(asked)
             return
         route = self._context.routes.apps.get(asked.app) if asked is not None else None
+        if self.is_host_unknown and (route is None or (route.guard is not None and route.guard.allow)):
+            await self._refuse_host()  # a foreign page would also pass `http.allow` with its visitor's address
+            return
         if asked is None or route is None:
             await (self._answer_visitor(asked) if self._context.is_public else self._refuse_unknown(asked))
             return

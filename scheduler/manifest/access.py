@@ -78,10 +78,12 @@ def data_reach(manifest: Manifest) -> Iterator[Reach]:
 
 
 def loosened(before: Manifest, after: Manifest) -> set[str]:
-    """Describe each way in which a release lifts the guard or the `internal` of an earlier one."""
+    """Describe each way in which a release lifts the guard, the `public: false` or the `internal` of an earlier one."""
     old, new, found = before.guard, after.guard, set()
     if before.container and before.container.is_internal and not (after.container and after.container.is_internal):
         found.add("connections beyond its internal networks")
+    if before.is_private and not after.is_private:
+        found.add("a release without `public: false`")
     if old.password and not new.password:
         found.add("visitors without the password")
     if old.allow and not new.allow:

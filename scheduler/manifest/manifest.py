@@ -395,6 +395,7 @@ class Manifest:
     discards_files: bool = added(31, False)  # `volumes: {}`: the files that the app writes need not be kept
     shares_data_with: tuple[str, ...] = added(31, ())  # apps or projects whose bucket or database it may use too
     uses_main_volumes: bool = added(31, False)  # a process that runs on the volumes of `main_app`; a deploy sets it
+    is_private: bool = added(31, False)  # `public: false` is stated; for a release, read it through `stated_manifest`
 
     @property
     def project(self) -> str:
@@ -542,11 +543,14 @@ def show_duration(seconds: float) -> str:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Encode a manifest for a release. During an upgrade, `volumes: {}` is stored as the previous release stored it."""
+    """Encode a manifest for a release.
+
+    During an upgrade, `volumes: {}` and `public: false` are stored as the previous release stored them.
+    """
     try:
         return MANIFEST.encode(manifest)
     except UpgradeNeeded:
-        return MANIFEST.encode(replace(manifest, discards_files=False))
+        return MANIFEST.encode(replace(manifest, discards_files=False, is_private=False))
 
 
 @lru_cache(maxsize=16 * 1024)  # every look at the cluster decodes every release of the ledger

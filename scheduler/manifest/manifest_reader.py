@@ -136,6 +136,7 @@ def manifest_of(tree: Node) -> Manifest:
         replicas_set=top.has("replicas"),
         deadline_set=(rollout := _section(top, "rollout", _ROLLOUT_KEYS)) is not None and rollout.has("deadline"),
         public=top.flag("public", False),
+        is_private=not top.flag("public", True),
         hosted=hosted,
         stop=read_stop(top, runtime, exclusive),
         packages=read_packages(top),

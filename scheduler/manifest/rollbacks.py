@@ -26,6 +26,7 @@ def with_access_of(target: Manifest, current: Manifest) -> Manifest:
     manifest = replace(
         target,
         public=target.public and current.public,
+        is_private=target.is_private or current.is_private,
         domains=_domains(target, current),
         untrusted=target.untrusted and current.untrusted,
         hosted=(target.hosted or target.untrusted) and current.hosted,

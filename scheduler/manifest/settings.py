@@ -107,7 +107,7 @@ def _running(manifest: Manifest) -> dict[str, str]:
         "resources.memory": manifest_size(resources.memory_bytes) if _has_memory_size(manifest) else "",
         "resources.memory_reserved": "" if reserved is None else manifest_size(reserved) if reserved else "auto",
         "resources.disk": manifest_size(resources.disk_bytes),
-        "public": _flag(manifest.public),
+        "public": _flag(manifest.public) if manifest.public or manifest.is_private else "",
         "domains": ", ".join(manifest.domains),
         "url_variable": manifest.url_variable,
         "sticky": _flag(http.sticky),

@@ -17,6 +17,7 @@ from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded
 from scheduler.manifest import rollbacks
 from scheduler.manifest.found_volumes import volume_obstacle
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.manifest.privacy import stated_manifest
 from scheduler.planning.model import ClusterView, Plan, serving_release
 from scheduler.shared_data import check_shared_data
 from scheduler.shared_databases import check_binding, check_shared_database
@@ -61,7 +62,7 @@ def plan_return(
     why it failed. Only its additional volumes stay, once they may have taken over the files of the stable replica.
     """
     release = releases[app.name, target]
-    earlier, current = decode_manifest(release.manifest), decode_manifest(releases[app.name, app.current].manifest)
+    earlier, current = stated_manifest(release), stated_manifest(releases[app.name, app.current])
     stable = releases.get((app.name, serving_release(app))) or releases[app.name, app.current]
     manifest = rollbacks.with_access_of(earlier, current)
     if stable.number != target:

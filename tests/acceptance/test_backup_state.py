@@ -127,6 +127,8 @@ def fill_apps(world: World) -> None:
     assert made["relay"].deploy(database={"engine": "ext"}).status == 0
     world.ca.point(SHOP, 1)
     run(old, "domains", "add", SHOP, "--app", "web")
+    run(old, "domains", "add", "was.example.test", "--dashboard")
+    run(old, "domains", "remove", "was.example.test")
     wait_for_certificate(old, SHOP)
 
 
@@ -154,7 +156,7 @@ def world() -> Iterator[World]:
         fill_settings(made)
         fill_apps(made)
         counts = run(mesh.nodes[2], "backup", "create", made.archive, "--json").json["counts"]  # it lacks some sources
-        expected = {"apps": 4, "releases": 13, "secrets": 2, "domains": 1, "tokens": 1, "vault_entries": 2}
+        expected = {"apps": 4, "releases": 13, "secrets": 2, "domains": 2, "tokens": 1, "vault_entries": 2}
         assert {name: counts[name] for name in expected} == expected
         yield made
 
@@ -215,7 +217,8 @@ def test_a_missing_label_is_named_and_the_app_starts_once_it_is_set(world: World
 
 def test_the_domain_is_served_with_its_old_certificate(world: World, new: Daemon) -> None:
     assert wait_until("a handshake", lambda: world.ca.served(new, SHOP)) == world.ca.served(world.old, SHOP)
-    assert [(each["name"], each["app"]) for each in new.client.get("/v1/domains")["domains"]] == [(SHOP, "web")]
+    listed = [(each["name"], each["app"], "reserved" in each) for each in new.client.get("/v1/domains")["domains"]]
+    assert listed == [(SHOP, "web", False), ("was.example.test", "", True)]
 
 
 def test_a_token_works_with_the_pin_in_the_warning(world: World, new: Daemon) -> None:

@@ -193,7 +193,13 @@ def test_an_app_that_gets_the_name_gets_neither_the_token_nor_the_password(
     serve("--dashboard")
     login = ["auth", "login", "--user", "bob", "--password-stdin", "--mesh"]
     assert main([*login, f"https://{name}:{ca.https_port}"]) == 0, capsys.readouterr().err
-    assert node.run("domains", "remove", name).status == 0
+    assert "stays reserved" in node.run("domains", "remove", name).err
+    assert "is reserved" in node.run("domains", "add", name, "--app", "shop").err
+    with httpx.Client(base_url=f"http://{node.addresses['ingress']}", trust_env=False) as plain:
+        wait_until("no app answers", lambda: plain.get("/", headers={"Host": name}).status_code == 404)
+    deployer = Visitor(ca, node, token_of(mesh, "releaser", "deploy"))
+    assert deployer.refusal("DELETE", f"/v1/domains/{name}", query={"release": "true"}).stable_code == "scope"
+    assert node.run("domains", "remove", name, "--release").status == 0
     serve("--app", "shop")
     for words in (["apps", "list", "--json", "--mesh", name], [*login, name]):
         assert main(words) == 5

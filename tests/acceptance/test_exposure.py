@@ -37,7 +37,7 @@ def test_private_apps_are_hidden_by_default_and_every_node_says_who_reaches_them
     (tmp_path / "app.yaml").write_text("name: admin\ncommand: python3 app.py\n")
     with scratch() as folder, cluster(folder) as mesh:
         closed = mesh.add("--domain-suffix", "apps.example.com")
-        opened = mesh.add("--ingress", "0.0.0.0:0", "--inside", INSIDE)
+        opened = mesh.add("--ingress", "0.0.0.0:0", "--inside", INSIDE, "--ingress-names", "node")
         mesh.settle()
         assert "run `freecloud apps set admin public=true`" in said(closed.run("deploy", str(tmp_path)))
         added = closed.run("domains", "add", "admin.example.com", "--app", "admin")
@@ -48,6 +48,12 @@ def test_private_apps_are_hidden_by_default_and_every_node_says_who_reaches_them
         ways = [("admin.localhost",), ("admin.apps.example.com",), ("node", "/apps/admin/"), ("admin.example.com",)]
         assert [status_of(opened, INSIDE, *way) for way in ways] == [200] * 4
         assert [status_of(opened, OUTSIDE, *way) for way in ways] == [404, 404, 404, 200]
+        assert status_of(opened, INSIDE, "elsewhere.example.net", "/apps/admin/") == 404
+        said(opened.run("domains", "add", "admin.home.arpa", "--app", "admin"))
+        wait_until("the home name is served", lambda: status_of(opened, INSIDE, "admin.home.arpa") == 200)
+        assert status_of(opened, OUTSIDE, "admin.home.arpa") == 404
+        assert "because it has `public: false`" in said(opened.run("apps", "set", "admin", "public=false"))
+        assert [status_of(opened, source, "admin.example.com") for source in (INSIDE, OUTSIDE)] == [200, 404]
         assert "anyone can reach admin, because it is public" in said(closed.run("apps", "set", "admin", "public=true"))
         wait_until("it is public", lambda: [status_of(opened, OUTSIDE, *way) for way in ways] == [200] * 4)
 

@@ -9,7 +9,7 @@ import pytest
 
 from bench.meshes import scratch
 from cli.ssh.remote.daemons import Daemon as RemoteDaemon
-from cli.upgrade.access_changes import closed_apps
+from cli.upgrade.access_changes import closed_apps, closed_domains
 from cli.upgrade.database_changes import database_changes
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.engine import engine_in
@@ -52,6 +52,15 @@ def test_it_names_the_apps_and_ports_that_close_unless_the_owner_has_chosen(node
     assert node.run("down", "--now").status == 0
     assert node.up("--expose", "all").status == 0
     wait_until("no app closes", lambda: closed(node) == [])
+
+
+def test_it_names_the_domains_that_close(node: Daemon) -> None:
+    deploy_app(node, "wiki", domains=["wiki.example.com", "wiki.home.arpa"])
+    home, uncertain = closed_domains(node.client.get)
+    assert "reach wiki at wiki.home.arpa;" in home and "app.yaml of wiki says `public: false`" in uncertain
+    assert node.run("apps", "set", "wiki", "public=false").status == 0
+    (stored,) = closed_domains(node.client.get)
+    assert "reach wiki at wiki.example.com, wiki.home.arpa;" in stored
 
 
 def test_it_names_the_roles_whose_connect_becomes_all(node: Daemon, tmp_path: Path) -> None:

@@ -30,5 +30,8 @@ def test_an_admin_adds_and_removes_a_domain_for_inside_visitors(page, mesh):
 
     page.get_by_role("button", name=f"Remove {NAME}").click()
     dialog.get_by_role("button", name="Remove domain").click()
+    expect(page.get_by_role("list", name="Domains")).to_contain_text("Reserved")
+    page.get_by_role("button", name=f"Release {NAME}").click()
+    dialog.get_by_role("button", name="Release name").click()
     expect(page.get_by_text("The dashboard has no domain")).to_be_visible()
     assert listed() == []

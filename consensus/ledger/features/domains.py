@@ -41,12 +41,15 @@ class Domain:
     is_hooks: bool = added(30, False)  # it receives Git webhooks
     is_dashboard: bool = added(30, False)  # it serves the dashboard and the API
     is_inside: bool = added(30, False)  # the dashboard is only for inside visitors
+    is_reserved: bool = added(31, False)  # it has served the dashboard, so an app there could ask for passwords
 
     @property
     def use(self) -> str:
         """The words that follow the domain's name in a message about its owner."""
         if self.app:
             return f"belongs to app {self.app}"
+        if self.is_reserved:
+            return "is reserved, because it has served the dashboard"
         if self.is_dashboard:
             return "serves the dashboard" + (" to inside visitors" if self.is_inside else "")
         return "receives Git webhooks" if self.is_hooks else f"redirects to {self.redirect}"
@@ -97,11 +100,12 @@ class AddDomain:
     is_hooks: bool = added(30, False)
     is_dashboard: bool = added(30, False)
     is_inside: bool = added(30, False)
+    is_reserved: bool = added(31, False)
 
 
-def purpose_of(domain: Domain | AddDomain) -> tuple[str, bool, bool, bool]:
+def purpose_of(domain: Domain | AddDomain) -> tuple[str, bool, bool, bool, bool]:
     """Return the fields that say what a domain without an app does."""
-    return domain.redirect, domain.is_hooks, domain.is_dashboard, domain.is_inside
+    return domain.redirect, domain.is_hooks, domain.is_dashboard, domain.is_inside, domain.is_reserved
 
 
 @DOMAINS.message("domains.drop")
@@ -228,6 +232,11 @@ class DomainsState:
     def _add(self, change: AddDomain, context: Context) -> Result:
         known = self._domains.get(change.name)
         wanted = Domain(change.name, change.app, change.by_command, context.index, *purpose_of(change))
+        if known is not None and (
+            (known.is_dashboard and wanted.is_reserved) or (known.is_reserved and wanted.is_dashboard)
+        ):
+            self._domains[change.name] = wanted
+            return done()
         if known is not None and (known.app, purpose_of(known)) != (wanted.app, purpose_of(wanted)):
             return refused("domain.taken", f"domain {change.name} {known.use}")
         if known is None and len(self._domains) >= DOMAINS_MAX:

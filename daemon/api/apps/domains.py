@@ -15,7 +15,9 @@ from daemon.apps.domains.ownership import (
     appless_domains,
     dashboard_domain,
     how_to_free,
+    inside_domains,
     public_names,
+    reserved_domains,
     serves_http,
     source_of,
 )
@@ -28,12 +30,14 @@ from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains
 from daemon.edge.gateway.exposure import access_note
 from daemon.web.validation import schema
 from mesh.errors import MissingError, RefusedError, UsageError
+from mesh.home_names import is_home_name
 from scheduler.manifest.domain_names import is_plain_host, normalize_app_domain, split_domain
 
 ADD = schema(
     ("name",), name="string", app="string", redirect="string", hooks="boolean", dashboard="boolean", inside="boolean"
 )
 LIST = schema((), app="string")
+REMOVE = schema((), release="boolean")
 NO_HTTPS = (
     "no node serves HTTPS, and the dashboard is never served over plain HTTP; "
     "start a node with `--https 0.0.0.0:443`, or put a proxy in its --trusted-proxies"
@@ -111,8 +115,13 @@ def _wanted(body: Mapping[str, Any]) -> AddDomain:
 async def remove_domain(call: Call) -> DomainRemoved:
     ledger, deadline = call.services.ledger, change_deadline(call.services)
     name, app = await _find(call, deadline)
-    if dashboard_domain(ledger.state, name):
+    is_reserved = name in reserved_domains(ledger.state)
+    if is_reserved or dashboard_domain(ledger.state, name):
         call.principal.require("admin")  # an app that got the name could show its own sign-in page
+        if not call.is_set("release"):
+            if not is_reserved:
+                await ledger.propose(for_domains(AddDomain(name, "", True, is_reserved=True)), deadline=deadline)
+            return {"name": name, "app": "", "reserved": True}
     if (source := source_of(ledger.state, name, app)) != "command":
         hint = how_to_free(ledger.state, name, app)
         why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
@@ -167,8 +176,12 @@ def _document(services: Services, name: str, app: str, issued: Mapping[str, Issu
             domain["redirect"] = record.redirect
         if record.is_hooks:
             domain["hooks"] = True
+        if record.is_reserved:
+            domain["reserved"] = True
+        if (record.redirect and is_home_name(name)) or inside_domains(services.ledger.state, {name: app}):
+            domain["inside"] = True
         if record.is_dashboard:
-            domain["dashboard"], domain["inside"] = True, record.is_inside
+            domain["dashboard"], domain["inside"] = True, record.is_inside or is_home_name(name)
             domain["url"] = services.domains.url(name, is_https_only=True)
     return domain
 
@@ -185,7 +198,7 @@ def _certificate(services: Services, name: str, issued: Mapping[str, Issued]) ->
         "error": None,
         "hint": None,
     }
-    if services.domains.authority() is None:
+    if services.domains.authority() is None or name in reserved_domains(services.ledger.state):
         return found
     if order is not None and order.problem:
         found["error"], found["hint"] = order.detail, cure(order)
@@ -207,7 +220,9 @@ def _certificate(services: Services, name: str, issued: Mapping[str, Issued]) ->
 OPERATIONS = (
     Operation("GET", "/v1/domains", "read", "List domains and their certificates", list_domains, Domains, query=LIST),
     Operation("POST", "/v1/domains", "deploy", "Add a domain", add_domain, Domain, ADD, adds=True),
-    Operation("DELETE", "/v1/domains/{name:path}", "deploy", "Remove a domain", remove_domain, DomainRemoved),
+    Operation(
+        "DELETE", "/v1/domains/{name:path}", "deploy", "Remove a domain", remove_domain, DomainRemoved, query=REMOVE
+    ),
     Operation(
         "POST", "/v1/domains/{name:path}/retry", "deploy", "Retry a failed certificate order", retry_domain, Domain
     ),

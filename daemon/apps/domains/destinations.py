@@ -6,7 +6,8 @@ from collections.abc import Callable, Container, Mapping
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.domains.ownership import live_manifests
-from scheduler.ingress.routes import AppMatch, Dashboard, Destination, Hooks, HostRedirect
+from mesh.home_names import is_home_name
+from scheduler.ingress.routes import AppMatch, Dashboard, Destination, Hooks, HostRedirect, Unrouted
 from scheduler.manifest.domain_names import split_domain, wildcard_of
 
 
@@ -30,7 +31,9 @@ def destinations(
             served = _served_as(target_host, hosts)
             found[name] = HostRedirect(target_host, target_path, bool(served), bool(served) and has_https(served))
         elif state.domains.records[name].is_dashboard:
-            found[name] = Dashboard(has_https(host), state.domains.records[name].is_inside)
+            found[name] = Dashboard(has_https(host), state.domains.records[name].is_inside or is_home_name(name))
+        elif state.domains.records[name].is_reserved:
+            found[name] = Unrouted.RESERVED
         else:
             found[name] = Hooks(has_https(host))
     return found

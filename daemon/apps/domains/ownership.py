@@ -16,24 +16,30 @@ from consensus.ledger.features.domains import (
     purpose_of,
 )
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import App, ReleaseState
+from consensus.ledger.records import App, Release, ReleaseState
 from daemon.config.addresses import is_ip_address
 from daemon.documents.domains import DomainSource
 from mesh.errors import RefusedError
+from mesh.home_names import is_home_name
 from mesh.names import NodeId
 from mesh.transports.address import parse_address
 from scheduler.manifest.domain_names import DOMAIN_CHARACTERS_MAX, split_domain
 from scheduler.manifest.manifest import AppKind, Manifest, decode_manifest
+from scheduler.manifest.privacy import stated_manifest
 
 CLAIM_S = 30.0
 """A deploy has this long to create its release after it has recorded a new domain."""
 
 
-def live_manifests(state: LedgerState, app: App) -> list[Manifest]:
-    """Return the current release's manifest and, until that release is healthy, the one that it replaces."""
+def live_releases(state: LedgerState, app: App) -> list[Release]:
+    """Return the current release and, until that release is healthy, the one that it replaces."""
     numbers = (app.current,) if app.state is ReleaseState.STABLE else (app.current, app.previous_stable)
     releases = (state.releases.get((app.name, number)) for number in numbers)
-    return [decode_manifest(release.manifest) for release in releases if release is not None]
+    return [release for release in releases if release is not None]
+
+
+def live_manifests(state: LedgerState, app: App) -> list[Manifest]:
+    return [decode_manifest(release.manifest) for release in live_releases(state, app)]
 
 
 def listed_domains(state: LedgerState, app: App) -> list[str]:
@@ -51,6 +57,20 @@ def is_public(state: LedgerState, name: str) -> bool:
     release = state.releases.get((name, app.current)) if app is not None else None
     manifest = decode_manifest(release.manifest) if release is not None else None
     return manifest is not None and manifest.public and manifest.kind is AppKind.WEB
+
+
+def states_private(state: LedgerState, name: str) -> bool:
+    """Check whether a live release of an app says `public: false`."""
+    return any(stated_manifest(release).is_private for release in live_releases(state, state.apps[name]))
+
+
+def inside_domains(state: LedgerState, owners: Mapping[str, str]) -> frozenset[str]:
+    """Return those of these names at which outside visitors do not get the app, although it is the app's own."""
+    not_public = {app for app in set(owners.values()) if app in state.apps and not is_public(state, app)}
+    private = {app for app in not_public if states_private(state, app)}
+    return frozenset(
+        name for name, app in owners.items() if app in private or (app in not_public and is_home_name(name))
+    )
 
 
 def custom_domains(state: LedgerState) -> dict[str, str]:
@@ -74,8 +94,13 @@ def custom_domains(state: LedgerState) -> dict[str, str]:
 
 
 def appless_domains(state: LedgerState) -> dict[str, Domain]:
-    """Return the domains that redirect, receive webhooks or serve the dashboard, by name."""
+    """Return the domains that redirect, receive webhooks, serve the dashboard or are reserved for it, by name."""
     return {name: record for name, record in state.domains.records.items() if not record.app}
+
+
+def reserved_domains(state: LedgerState) -> set[str]:
+    """Return the names that have served the dashboard, and that nothing else may have."""
+    return {name for name, record in state.domains.records.items() if record.is_reserved}
 
 
 def hooks_domain(state: LedgerState) -> str:
@@ -125,6 +150,8 @@ def source_of(state: LedgerState, name: str, app: str) -> DomainSource:
 
 
 def how_to_free(state: LedgerState, name: str, app: str) -> str:
+    if name in reserved_domains(state):
+        return f"an admin can run `freecloud domains remove {name} --release`"
     return {
         "manifest": f"remove it from the app.yaml of {app} and deploy that app again",
         "command": f"run `freecloud domains remove {name}` first",
@@ -138,9 +165,11 @@ def domain_conflict(state: LedgerState, owners: Mapping[str, str], wanted: AddDo
     A host for webhooks or for the dashboard is never shared.
     """
     records, host = state.domains.records, split_domain(wanted.name)[0]
-    is_whole = any(each.is_hooks or each.is_dashboard for each in (wanted, records.get(host, wanted)))
-    for name in (each for each in owners if split_domain(each)[0] == host) if is_whole else (wanted.name,):
-        if (owner := owners.get(name)) is None:
+    is_whole = any(
+        each.is_hooks or each.is_dashboard or each.is_reserved for each in (wanted, records.get(host, wanted))
+    )
+    for name in sorted(each for each in owners if split_domain(each)[0] == host) if is_whole else (wanted.name,):
+        if (owner := owners.get(name)) is None or (wanted.is_dashboard and name in reserved_domains(state)):
             continue
         if (name, owner) != (wanted.name, wanted.app) or (
             not owner and purpose_of(records[name]) != purpose_of(wanted)
@@ -148,6 +177,13 @@ def domain_conflict(state: LedgerState, owners: Mapping[str, str], wanted: AddDo
             use = f"belongs to app {owner}" if owner else records[name].use
             return RefusedError(f"domain {name} {use}", hint=how_to_free(state, name, owner), code="domain.taken")
     return None
+
+
+def member_names(state: LedgerState) -> frozenset[str]:
+    """Return the members' names, and the hosts of their addresses."""
+    members = state.active_members().values()
+    hosts = (parse_address(address).host for member in members for address in member.addresses)
+    return frozenset(name.lower().removesuffix(".") for name in (*hosts, *(member.name for member in members)))
 
 
 def gateway_hosts(state: LedgerState) -> dict[NodeId, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 import trio
 
@@ -19,11 +20,14 @@ from daemon.apps.domains.ownership import (
     PendingClaims,
     custom_domains,
     gateway_hosts,
+    inside_domains,
     is_public,
     listed_domains,
+    member_names,
     node_records,
     public_names,
     reconcile_records,
+    reserved_domains,
     wildcard_suffixes,
 )
 from daemon.apps.domains.renewal import (
@@ -95,6 +99,7 @@ class Domains:
         self._http_port = split_address(addresses["ingress"])[1]
         self._names: Mapping[str, str] = {}
         self._own_domains: frozenset[str] = frozenset()
+        self._inside_domains: frozenset[str] = frozenset()
         self._names_at = -1
         self._catching_up = 0
         self._claims = PendingClaims()
@@ -165,11 +170,12 @@ class Domains:
         state = self._ledger.state
         if self._names_at != state.change_count:
             self._names, self._names_at = public_names(state), state.change_count
-            self._own_domains = frozenset(custom_domains(state))
+            owners = custom_domains(state)
+            self._own_domains, self._inside_domains = frozenset(owners), inside_domains(state, owners)
         return self._names
 
     def _public_hosts(self) -> set[str]:
-        return {split_domain(name)[0] for name in self._public_names()}
+        return {split_domain(name)[0] for name in self._public_names()} - reserved_domains(self._ledger.state)
 
     def _certified_names(self) -> set[str]:
         names = {*self._public_hosts(), *gateway_hosts(self._ledger.state).values()}
@@ -198,15 +204,16 @@ class Domains:
             served = {*self._public_hosts(), *gateway_hosts(state).values()}
         self.certificates.served = {*served, *map(wildcard_of, served)}
         secure_host = own_host if certificate_for(own_host, issued) else ""
-        self._publish(
-            PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host, self._own_domains, rules)
-        )
+        routed = PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host, self._own_domains, rules)
+        self._publish(replace(routed, inside_domains=self._inside_domains, members=member_names(state)))
         return self._facts(issued)
 
     def _facts(self, issued: Mapping[str, Issued]) -> dict[tuple[str, str, object], tuple[str, str]]:
         part = self._ledger.state.domains
         facts: dict[tuple[str, str, object], tuple[str, str]] = {}
         for name, record in part.records.items():
+            if record.is_reserved:
+                continue
             text = f"{name} was added to app {record.app}" if record.app else f"{name} now {record.use}"
             facts["domain", name, record.app] = "domain.added", text
         for name, certificate in issued.items():

@@ -32,6 +32,7 @@ from scheduler.main_volumes import should_use_main_volumes
 from scheduler.manifest.app_yaml import AppYaml
 from scheduler.manifest.drafts import Draft
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.privacy import stated_manifest
 from scheduler.manifest.rollbacks import with_access_of, with_stored
 from scheduler.planning.rollbacks import Restored, with_data_of
 
@@ -237,7 +238,7 @@ def _keeping_data(draft: Draft) -> Draft:
     """Let a process follow the rollback of its main app with the access rules and the data that it has now."""
     if draft.base is None:
         return draft
-    current = decode_manifest(draft.base.manifest)
+    current = stated_manifest(draft.base)
     kept = with_data_of(with_access_of(draft.manifest, current), current, Restored())
     return replace(draft, manifest=with_stored(draft.manifest, kept))
 

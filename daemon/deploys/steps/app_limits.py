@@ -28,6 +28,7 @@ from scheduler.images.reference import DOCKER_HUB, parse_reference
 from scheduler.manifest.access import POSTGRES_DATABASE, access_of, domain_access, loosened
 from scheduler.manifest.container_spec import ARCHITECTURES, Dockerfile
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.privacy import stated_manifest
 
 FETCH_S = 600.0
 NAMED_MAX = 5
@@ -37,7 +38,7 @@ def check_access(services: AppComponents, principal: Principal, manifest: Manife
     """Refuse a release of another app, or one with access or exposure that the app has not been given."""
     require_own_app(principal, manifest.name)
     name = manifest.name
-    granting = [decode_manifest(each.manifest) for each in _granting(services, name)]
+    granting = [stated_manifest(each) for each in _granting(services, name)]
     added = access_of(manifest) - given_access(services, name)
     _refuse(principal, name, added.union(*(loosened(each, manifest) for each in granting)))
 

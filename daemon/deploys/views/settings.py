@@ -13,15 +13,16 @@ from daemon.base.clock import when
 from daemon.deploys.views.apps import commit_details, container_document
 from daemon.documents.apps import ReleaseDetails, ReleaseMark, Setting, SettingChange
 from daemon.web.auth import Principal
-from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, Origin, decode_manifest
+from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, Origin
 from scheduler.manifest.masking import HIDDEN, masked_setting
+from scheduler.manifest.privacy import stated_manifest
 from scheduler.manifest.settings import VARIABLE, Change, changes_between, settings_of
 
 
 def setting_documents(state: LedgerState, name: str, principal: Principal) -> list[Setting]:
     """List the settings of the current release."""
     release = state.releases[name, state.apps[name].current]
-    manifest = decode_manifest(release.manifest)
+    manifest = stated_manifest(release)
     defaults = settings_of(Manifest(name, "", autoscale=Autoscaling(min=1, max=0)))  # `max` has no default
     stored = {key for key, value in manifest.stored if value is not None}
     is_detected = DETECTED.search(release.manifest_text)
@@ -40,7 +41,7 @@ def setting_documents(state: LedgerState, name: str, principal: Principal) -> li
 
 def removed_settings(state: LedgerState, name: str) -> list[str]:
     """List the keys that the stored settings of the current release remove or leave empty."""
-    manifest = decode_manifest(state.releases[name, state.apps[name].current].manifest)
+    manifest = stated_manifest(state.releases[name, state.apps[name].current])
     present = settings_of(manifest)
     return [key for key, value in manifest.stored if value is None or key not in present]
 
@@ -52,12 +53,12 @@ def change_documents(
     if base is None:
         return []
     replicas = state.apps[base.app].replicas if base.app in state.apps else None
-    return _documents(changes_between(decode_manifest(base.manifest), manifest, replicas), principal)
+    return _documents(changes_between(stated_manifest(base), manifest, replicas), principal)
 
 
-def rollback_changes(current: Manifest, target: Manifest, principal: Principal) -> list[SettingChange]:
+def rollback_changes(current: Release, target: Manifest, principal: Principal) -> list[SettingChange]:
     """List the settings that a rollback changes. It keeps the number of replicas."""
-    return _documents(changes_between(current, replace(target, replicas_set=False), None), principal)
+    return _documents(changes_between(stated_manifest(current), replace(target, replicas_set=False), None), principal)
 
 
 def release_documents(state: LedgerState, name: str, principal: Principal) -> list[ReleaseDetails]:
@@ -67,12 +68,12 @@ def release_documents(state: LedgerState, name: str, principal: Principal) -> li
 
 
 def _release_document(state: LedgerState, release: Release, principal: Principal) -> ReleaseDetails:
-    manifest = decode_manifest(release.manifest)
+    manifest = stated_manifest(release)
     origin = manifest.origin
     replaces = origin.replaces or release.number - 1  # an older version did not record it
     base, changes = state.releases.get((release.app, replaces)), None
     if base is not None:
-        changes = changes_between(decode_manifest(base.manifest), manifest, origin.replicas_before)
+        changes = changes_between(stated_manifest(base), manifest, origin.replicas_before)
     document: ReleaseDetails = {
         "release": release.number,
         "bundle": release.bundle,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from daemon.apps.domains.ownership import custom_domains, is_public, serves_http
+from daemon.apps.domains.ownership import custom_domains, inside_domains, is_public, serves_http, states_private
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.config.config import is_loopback
@@ -68,13 +68,19 @@ def describe_access(core: NodeCore, app: str) -> str:
         if has_gateway:
             visitors += " and a gateway's inside visitors"
         return f"only {visitors} can reach {app}{_conditions(guard)}"
-    if domains := sorted(name for name, owner in custom_domains(state).items() if owner == app):
+    owned = {name: owner for name, owner in custom_domains(state).items() if owner == app}
+    if domains := sorted(owned.keys() - inside_domains(state, owned)):
         return f"{reach} at {_listed(domains)}; its other URLs work only for inside visitors"
     text = f"only inside visitors, such as your private network, can reach {app}{_conditions(guard)}"
     if guard.allow == (INSIDE,):
         return text
     whom = "outside visitors" if guard else "everyone"
-    return f"{text}; to serve {whom}, run `freecloud apps set {app} public=true` or give it a domain"
+    cure = f"to serve {whom}, run `freecloud apps set {app} public=true`"
+    if states_private(state, app):
+        return f"{text}, because it has `public: false`; {cure}"
+    if owned:
+        return f"{text}, because it has only names of a home network; {cure} or give it a public domain"
+    return f"{text}; {cure} or give it a domain"
 
 
 def add_access(core: NodeCore, line: DeployLine) -> None:

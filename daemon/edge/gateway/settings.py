@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import replace
+from urllib.parse import urlsplit
 
 from daemon.config.addresses import is_ip_address
+from daemon.config.api_settings import split_name
 from daemon.config.config import Config, is_loopback, is_unspecified, split_address
 from daemon.config.exposure import allow_inside, inside_networks
 from daemon.config.inside_addresses import Note
@@ -13,6 +16,9 @@ from daemon.documents.status import Addresses
 from mesh.http.limits import GatewayMode
 from mesh.transports.address import link_address
 from scheduler.ingress.context import IngressConfig
+
+CONTAINER_HOSTS = ("host.docker.internal", "host.containers.internal")
+"""The names by which the containers of Docker and Podman reach their machine."""
 
 
 def is_behind_edge(config: Config, addresses: Addresses) -> bool:
@@ -27,6 +33,7 @@ def ingress_config(config: Config, addresses: Addresses, note: Note | None = Non
     """
     ingress = for_ingress(config.limits, config.trusted_proxies)
     ingress = replace(ingress, inside=inside_networks(config, note), allow_inside=allow_inside(config))
+    ingress = replace(ingress, own_names=own_names(config, addresses))
     if config.domains.front and "https" in addresses:
         ingress = replace(ingress, http=replace(ingress.http, has_front=True))
     if not config.network.public_url:
@@ -34,6 +41,16 @@ def ingress_config(config: Config, addresses: Addresses, note: Note | None = Non
     has_edge = config.hosted and not config.trusted_proxies
     mode = GatewayMode(is_behind_edge(config, addresses), has_edge, config.visitor_header.encode() if has_edge else b"")
     return replace(ingress, http=replace(ingress.http, gateway=mode))
+
+
+def own_names(config: Config, addresses: Addresses) -> frozenset[str]:
+    """Return the names of this machine, and the hosts in the node's settings."""
+    machine = socket.gethostname()
+    names = {"localhost", machine, machine.partition(".")[0], config.name, *CONTAINER_HOSTS}
+    names |= {split_name(name)[0] for name in (*config.api.names, *config.api.ingress_names)}
+    names |= {split_address(each)[0] for each in (config.advertise, addresses["ingress"]) if each}
+    names |= {urlsplit(url).hostname or "" for url in (config.network.public_url, config.api.s3_url)}
+    return frozenset(name.lower().removesuffix(".") for name in names if name)
 
 
 def gateway_notices(config: Config, addresses: Addresses) -> list[str]:

@@ -30,12 +30,12 @@ def test_a_rollback_keeps_an_app_private_and_on_its_data(mesh: Cluster, app: App
     planned = app.apps("rollback", "--plan", "--json").json
     assert (sorted(planned["kept"]), app.show()["release"]) == (["bucket", "public", "publish", "volumes"], 2)
 
-    assert "public stays in force as false" in app.apps("rollback").err
+    assert "public stays unset" in app.apps("rollback").err
     app.until_settled(1, release=1)
     app.until_answered("first")
     worked(app.apps("set", "env.OTHER=1"))
     mesh.wait_applied()
-    assert (settings(app)["public"], settings(app)["bucket"]) == ("false", f"{app.name}-new")
+    assert (settings(app).get("public"), settings(app)["bucket"]) == (None, f"{app.name}-new")
     assert not app.show().get("published")
     assert worked(app.apps("exec", "--", "ls", "data")).split() == ["row"]
 

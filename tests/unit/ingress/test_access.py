@@ -36,11 +36,11 @@ async def answer_challenge(name, token):
 
 
 @asynccontextmanager
-async def node_of(inside=PRIVATE_NETWORKS, *, is_gateway=False, tls=None, allow_inside=(), **limits):
+async def node_of(inside=PRIVATE_NETWORKS, *, is_gateway=False, tls=None, allow_inside=(), own_names=None, **limits):
     """Serve the public `shop`, the private `admin`, and the private `wiki`, which has a domain."""
     http = HttpLimits(**{"trusted_proxies": PROXIES, "gateway": GatewayMode() if is_gateway else None, **limits})
     ports = Ports()
-    config = IngressConfig(inside=inside, allow_inside=allow_inside, http=http)
+    config = IngressConfig(inside=inside, allow_inside=allow_inside, own_names=own_names, http=http)
     ingress = Ingress(config, ports, random.Random(1), gateway=describe if is_gateway else None)
     async with trio.open_nursery() as nursery:
         field = await start(nursery, ingress, ports, tls)

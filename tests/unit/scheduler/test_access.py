@@ -84,7 +84,7 @@ def test_a_published_port_is_the_same_before_the_image_has_named_its_own():
 def test_every_field_of_a_manifest_has_been_classified():
     compared = "secrets untrusted kind domains public hosted volumes network wants_postgres extensions container"
     compared += " mounts loopback_ports project scratch_databases guard listening processes servers"
-    compared += " networks is_internal udp_ports port_hosts folders node"
+    compared += " networks is_internal udp_ports port_hosts folders node is_private"
     by_the_api = "name image dockerfile images installation main_app shares_data_with uses_main_volumes"
     harmless = """server_variables
         command source runtime install env replicas resources health constraints spread rollout restart

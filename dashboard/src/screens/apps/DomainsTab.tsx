@@ -14,7 +14,7 @@ import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
 import type { App, Certificate, Domain } from "@sdk/schema";
 
-export type OpenDialog = { kind: "add" } | { kind: "remove" | "retry"; name: string };
+export type OpenDialog = { kind: "add" } | { kind: "remove" | "release" | "retry"; name: string };
 
 export function DomainsTab({ app }: { app: App }) {
   const domains = useLive("domains", { app: app.name });
@@ -86,7 +86,7 @@ export function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog:
     <li className="flex flex-wrap items-center gap-x-4 gap-y-2 border-t px-4 py-2.5">
       <div className="grid min-w-0 flex-1 basis-56 gap-1 wrap-anywhere">
         <div className="flex flex-wrap items-center gap-x-3 gap-y-1">
-          {name.includes("*") ? (
+          {name.includes("*") || domain.reserved ? (
             <span className="font-medium">{name}</span>
           ) : (
             <ExternalLink href={domain.url} className="font-medium">
@@ -94,9 +94,13 @@ export function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog:
             </ExternalLink>
           )}
           {domain.redirect && <span className="text-[13px] text-muted-foreground">Redirects to {domain.redirect}</span>}
-          <Badge dot tone={tone}>
-            {domain.dashboard && state === "off" ? "No certificate" : label}
-          </Badge>
+          {domain.reserved ? (
+            <Badge>Reserved</Badge>
+          ) : (
+            <Badge dot tone={tone}>
+              {domain.dashboard && state === "off" ? "No certificate" : label}
+            </Badge>
+          )}
           {domain.inside && <Badge>Inside only</Badge>}
         </div>
         {error && <p className="text-[13px] text-danger">{error}</p>}
@@ -132,13 +136,13 @@ export function DomainRow({ domain, onOpen }: { domain: Domain; onOpen: (dialog:
         )}
         {source === "command" ? (
           <ActionButton
-            scope={domain.dashboard ? "admin" : "deploy"}
+            scope={domain.dashboard || domain.reserved ? "admin" : "deploy"}
             variant="outline"
             size="sm"
-            aria-label={`Remove ${name}`}
-            onClick={() => onOpen({ kind: "remove", name })}
+            aria-label={`${domain.reserved ? "Release" : "Remove"} ${name}`}
+            onClick={() => onOpen({ kind: domain.reserved ? "release" : "remove", name })}
           >
-            <Trash2 /> Remove
+            <Trash2 /> {domain.reserved ? "Release" : "Remove"}
           </ActionButton>
         ) : (
           <span className="text-[13px] text-muted-foreground">{SOURCES[source]}</span>
@@ -184,9 +188,9 @@ function AddDialog({ app, target, onClose }: { app: string; target: string | und
 }
 
 /** Confirm a new domain. A confirmation with warnings stays until it is closed. */
-export function reportAdded({ name, warnings }: Domain): void {
+export function reportAdded({ name, access, warnings }: Domain): void {
   const title = `${name} was added`;
-  if (!warnings?.length) return void toast.success(title);
+  if (!warnings?.length) return void toast.success(title, { description: access && <Sentence text={access} /> });
   toast.warning(title, { description: <Sentence text={warnings.join("; ")} />, duration: Infinity, closeButton: true });
 }
 

@@ -23,7 +23,7 @@ export function DashboardDomainTab() {
       </CardHeader>
       <Loadable state={domains}>
         {(data) => {
-          const own = data.domains.filter((each) => each.dashboard);
+          const own = data.domains.filter((each) => each.dashboard || each.reserved);
           return own.length === 0 ? (
             <Empty icon={Globe} title="The dashboard has no domain" description="Add one to sign in from a phone." />
           ) : (
@@ -37,6 +37,7 @@ export function DashboardDomainTab() {
       </Loadable>
       {dialog?.kind === "add" && <AddDialog onClose={close} />}
       {dialog?.kind === "remove" && <RemoveDialog name={dialog.name} note={removalNote(dialog.name)} onClose={close} />}
+      {dialog?.kind === "release" && <ReleaseDialog name={dialog.name} onClose={close} />}
       {dialog?.kind === "retry" && <RetryDialog name={dialog.name} onClose={close} />}
     </Card>
   );
@@ -44,7 +45,24 @@ export function DashboardDomainTab() {
 
 function removalNote(name: string): string {
   const own = name === location.hostname ? ", including this one" : "";
-  return `Browser sign-ins that were made there end${own}. Sign out the CLIs that use it first.`;
+  return `Browser sign-ins that were made there end${own}. The name stays reserved, so that no app gets it.`;
+}
+
+function ReleaseDialog({ name, onClose }: { name: string; onClose: () => void }) {
+  return (
+    <ActionDialog
+      title={`Release ${name}?`}
+      description="An app can then have this name, and could ask for the passwords that browsers have saved for it."
+      command={command("domains", "remove", name, "--release")}
+      submitLabel="Release name"
+      destructive
+      perform={async () => {
+        await call(api.DELETE("/v1/domains/{name}", { params: { path: { name }, query: { release: true } } }));
+        return `${name} was released`;
+      }}
+      onClose={onClose}
+    />
+  );
 }
 
 function AddDialog({ onClose }: { onClose: () => void }) {

@@ -9,7 +9,8 @@ from daemon.apps.domains.ownership import domain_conflict, public_names, reconci
 from daemon.edge.gateway.urls import gateway_urls
 from daemon.edge.untrusted.order_contents import orders_for
 from scheduler.agent.assignments import plan_in
-from scheduler.ingress.routes import AppMatch, Dashboard, Hooks, HostRedirect
+from scheduler.ingress.host_rules import HostRules
+from scheduler.ingress.routes import AppMatch, Dashboard, Hooks, HostRedirect, Unrouted
 from scheduler.manifest.domain_names import normalize_app_domain
 from scheduler.manifest.manifest import Manifest
 from tests.unit.apps.domains.test_ownership import Mesh
@@ -100,6 +101,32 @@ def test_neither_a_release_nor_a_racing_request_takes_a_redirects_name():
     mesh.deploy("late", "domains: [www.a.example]")
     assert (public_names(mesh.state)["www.a.example"], reconcile_records(mesh.state)) == ("", [])
     assert "domain.taken" in code(mesh.say(for_domains(AddDomain("www.a.example", "", True, "b.example"))))
+
+
+def test_a_former_name_of_the_dashboard_goes_to_nothing_but_the_dashboard():
+    mesh = filled()
+    assert code(mesh.say(for_domains(AddDomain(CLOUD.name, "", True, is_reserved=True)))) == "done"
+    mesh.deploy("late", f"domains: [{CLOUD.name}, {CLOUD.name}/login]")  # as after a rollback
+    state, names = mesh.state, public_names(mesh.state)
+    rules = HostRules(destinations(state, names, lambda host: False))
+    assert {rules.find(CLOUD.name, path) for path in (b"/", b"/login/")} == {Unrouted.RESERVED}
+    for wanted in (
+        AddDomain(CLOUD.name, "shop", True),
+        AddDomain(f"{CLOUD.name}/x", "shop", False),
+        AddDomain(CLOUD.name, "", True, "a.example"),
+    ):
+        conflict = domain_conflict(state, names, wanted)
+        assert ("is reserved" in conflict.what, "--release" in conflict.hint) == (True, True)
+    assert "domain.taken" in code(mesh.say(for_domains(AddDomain(CLOUD.name, "shop", True))))
+    assert domain_conflict(state, {CLOUD.name: ""}, CLOUD) is None
+    assert code(mesh.say(for_domains(CLOUD))) == "done"
+    assert state.domains.records[CLOUD.name].is_dashboard
+
+
+def test_the_dashboard_at_a_home_network_name_is_for_inside_visitors():
+    mesh = Mesh()
+    mesh.say(for_domains(AddDomain("cloud.lan", "", True, is_dashboard=True)))
+    assert destinations(mesh.state, {"cloud.lan": ""}, lambda host: True) == {"cloud.lan": Dashboard(True, True)}
 
 
 def test_a_loop_of_redirects_is_found():

@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
-import { Checkbox, Field, Input, Textarea } from "@/components/ui/input";
+import { Checkbox, Field, Input, Select, Textarea } from "@/components/ui/input";
 import { cn } from "@/lib/cn";
 import { isAutoscaled, valueOf, withAutoscaling, withSetting } from "@/screens/apps/settings/draft";
 import type { Editor } from "@/screens/apps/settings/store";
@@ -20,7 +20,6 @@ const BUILD: Setting = ["build", "Build command", "Runs after the dependencies a
 const PACKAGES: Setting = ["packages", "Packages", "From conda-forge, such as ffmpeg, nodejs=22."];
 const IMAGE: Setting = ["image", "Image", "A name with a tag or a digest."];
 
-const PUBLIC: Setting = ["public", "Public", "Gateways serve it, and outside visitors need no domain."];
 const KEEP_PATH: Setting = ["http.keep_path", "Keep a domain's path", "At example.com/api, it gets /api/x and not /x."];
 
 const RESOURCES: Setting[] = [
@@ -65,7 +64,7 @@ export function SettingCards({ app, editor }: { app: App; editor: Editor }) {
       {app.kind === "web" && (
         <Section title="Access" description="Applies at all of the app's URLs." className="sm:grid-cols-2">
           {fields(ACCESS)}
-          <SettingFlag setting={PUBLIC} editor={editor} />
+          <PublicField editor={editor} />
           <SettingFlag setting={KEEP_PATH} editor={editor} />
         </Section>
       )}
@@ -128,6 +127,22 @@ function Section(props: { title: string; description?: string; className?: strin
       <CardHeader title={props.title} description={props.description} />
       <CardContent className={cn("grid gap-4 sm:grid-cols-3", props.className)}>{props.children}</CardContent>
     </Card>
+  );
+}
+
+function PublicField({ editor: { draft, current, edit, isLocked } }: { editor: Editor }) {
+  return (
+    <Field label="Outside visitors" hint="Gateways serve only a public app.">
+      <Select
+        value={valueOf(draft, current, "public") ?? ""}
+        disabled={isLocked}
+        onChange={({ target: { value } }) => edit((old) => withSetting(old, current, "public", value))}
+      >
+        <option value="">Only at its public domains</option>
+        <option value="true">Public: at all of its URLs</option>
+        <option value="false">Private: not even at its domains</option>
+      </Select>
+    </Field>
   );
 }
 

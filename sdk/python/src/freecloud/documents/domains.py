@@ -30,7 +30,8 @@ class Domain(TypedDict):
     redirect: NotRequired[str]  # The host, and perhaps the path, that it redirects to
     hooks: NotRequired[bool]  # Present if it receives Git webhooks
     dashboard: NotRequired[bool]  # Present if it serves the dashboard and the API
-    inside: NotRequired[bool]  # With `dashboard`: whether only inside visitors reach it
+    inside: NotRequired[bool]  # Whether only inside visitors reach the dashboard, the app or the redirect there
+    reserved: NotRequired[bool]  # Present if it has served the dashboard, and nothing else may have it
     access: NotRequired[str]  # Who can now reach the app; only from adding a domain, if an ingress is open
     warnings: NotRequired[list[str]]  # Only from adding a domain, such as the apps that anyone can reach
     restart: NotRequired[str]  # Whether an app with `url_variable` restarts; only from adding a domain
@@ -41,4 +42,5 @@ class DomainRemoved(TypedDict):
 
     name: str  # Host name
     app: str  # The app that it belonged to; empty if it had none
+    reserved: NotRequired[bool]  # Present if the name stays reserved, because it has served the dashboard
     restart: NotRequired[str]  # Whether an app with `url_variable` restarts

@@ -30,6 +30,9 @@ IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "r
 USER_LABEL, TOKEN_LABEL = "user:", "token:"
 MAKERS_LEVEL = 31
 
+LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
+"""Ten years: the longest life of a token or a share link."""
+
 ADDRESSES_REMEMBERED_MAX = 4096
 PAUSE_S_MAX = 60.0
 

@@ -12,8 +12,7 @@ from dataclasses import replace
 from functools import partial
 
 from daemon.accounts import store as accounts
-from daemon.accounts.record import Account, normal_name
-from daemon.api.access.tokens import token_id_of
+from daemon.accounts.record import Account
 from daemon.api.files.shares_handlers import end_unlisted, unlisted_before_ms
 from daemon.api.operations import Call
 from daemon.api.services import Services
@@ -21,7 +20,7 @@ from daemon.apps.git import following
 from daemon.apps.git.follow_store import change_follow, read_follow
 from daemon.apps.git.service import followed_apps
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.credentials import Dependent, Dependents
+from daemon.documents.credentials import Dependent
 from daemon.files.s3.keys import KeyStore, StoredKey
 from daemon.web.auth import TOKEN_LABEL, USER_LABEL, granted, recorded_maker
 from mesh.dataclass import dataclass
@@ -46,15 +45,6 @@ class Found:
         return {"id": self.id, "text": self.text, "end_with": self.command or None}
 
 
-async def list_dependents(call: Call) -> Dependents:
-    user, token = normal_name(call.query("user")), call.query("token")
-    if bool(user) == bool(token):
-        raise UsageError("give either the parameter 'user' or 'token'")
-    label = USER_LABEL + user if user else TOKEN_LABEL + token_id_of(token, call.auth.records())
-    found = await _find(call.services, label, is_removal=bool(user) and not call.is_set("reset"))
-    return {"dependents": [each.document() for each in found]}
-
-
 @asynccontextmanager
 async def ending(call: Call, label: str, *, is_removal: bool = False) -> AsyncIterator[list[Dependent]]:
     """End what has this maker, except the ids in the query's `keep`, after the step that ends the maker itself.
@@ -63,7 +53,7 @@ async def ending(call: Call, label: str, *, is_removal: bool = False) -> AsyncIt
     request finishes an interrupted one. The yielded list receives what has ended.
     """
     services, name, ended = call.services, label.replace(":", " "), list[Dependent]()
-    found = await _find(services, label, is_removal=is_removal)
+    found = await find(services, label, is_removal=is_removal)
     kept = _kept(call, found)
     is_own = label in call.principal.maker.split()
     if kept and is_own and (is_removal or label.startswith(TOKEN_LABEL)):
@@ -108,7 +98,7 @@ async def _end(found: list[Found], kept: set[str], ended: list[Dependent]) -> No
             ended.append(each.document())
 
 
-async def _find(services: Services, label: str, *, is_removal: bool) -> list[Found]:
+async def find(services: Services, label: str, *, is_removal: bool) -> list[Found]:
     """List what has this maker. For a user's removal, add the users it added, and what it could have made."""
     await services.files.indexes.refresh_all()
     account = _readable_account(services, label.removeprefix(USER_LABEL)) if is_removal else None

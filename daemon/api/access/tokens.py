@@ -8,18 +8,15 @@ from typing import Any
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL, ApiToken
 from daemon.api.body import json_of
-from daemon.api.operations import Call, LazyHandler, Operation
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.credentials import Dependents, NewToken, Token, TokenRevoked, Tokens
-from daemon.web.auth import SCOPES, TOKEN_LABEL, apps_in, make_token
+from daemon.web.auth import LIFE_MS_MAX, SCOPES, TOKEN_LABEL, USER_LABEL, apps_in, make_token
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
 from mesh.levels import GATE
-
-LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
-"""Ten years: longer than any token should live, and a time that a calendar can show."""
 
 CREATE = schema(("name", "life_ms"), name="string", scopes="string[]", app="string", apps="string[]", life_ms="integer")
 KEEP = schema((), keep="string")
@@ -86,7 +83,7 @@ async def scopes_for_apps(call: Call, wanted: Mapping[str, Any]) -> tuple[str, .
 
 
 async def revoke_token(call: Call) -> TokenRevoked:
-    token_id = token_id_of(call.path("id"), call.auth.records())
+    token_id = _id_of(call.path("id"), call.auth.records())
     token = call.auth.records().get(token_id)
     if is_browser(token_id) or (token is not None and token.is_session):
         await revoke(call, token_id)
@@ -96,6 +93,18 @@ async def revoke_token(call: Call) -> TokenRevoked:
     async with ending(call, TOKEN_LABEL + token_id) as ended:
         await revoke(call, token_id)
     return {"id": token_id, "ended": ended} if ended else {"id": token_id}
+
+
+async def list_dependents(call: Call) -> Dependents:
+    from daemon.accounts.record import normal_name
+    from daemon.api.access.dependents import find
+
+    user, token = normal_name(call.query("user")), call.query("token")
+    if bool(user) == bool(token):
+        raise UsageError("give either the parameter 'user' or 'token'")
+    label = USER_LABEL + user if user else TOKEN_LABEL + _id_of(token, call.auth.records())
+    found = await find(call.services, label, is_removal=bool(user) and not call.is_set("reset"))
+    return {"dependents": [each.document() for each in found]}
 
 
 async def revoke(call: Call, token_id: str) -> None:
@@ -114,7 +123,7 @@ async def revoke(call: Call, token_id: str) -> None:
     call.auth.sign_ins.forget(token_id)
 
 
-def token_id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
+def _id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
     """The id that is meant by it, or by a name that one token alone has."""
     named = [token.token_id for token in tokens.values() if token.name == given]
     if given in tokens or not named:
@@ -152,7 +161,7 @@ OPERATIONS = (
         "/v1/dependents",
         "admin",
         "List what ends with a user or an API token",
-        LazyHandler("daemon.api.access.dependents", "list_dependents"),
+        list_dependents,
         Dependents,
         query=schema((), user="string", token="string", reset="boolean"),
     ),

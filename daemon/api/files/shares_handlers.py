@@ -11,7 +11,6 @@ import secrets
 from urllib.parse import quote, urlencode
 
 from consensus.ledger.ledger_entries import EndUnlistedLinks
-from daemon.api.access.tokens import LIFE_MS_MAX
 from daemon.api.body import json_of
 from daemon.api.files.objects import contents
 from daemon.api.files.shares import LINKS, SHARE
@@ -21,6 +20,7 @@ from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import ListedShare, Share, ShareEnded, SharePage
 from daemon.web.answers import Content
+from daemon.web.auth import LIFE_MS_MAX
 from mesh.errors import MissingError, RefusedError, UnavailableError, UsageError
 from mesh.levels import GATE
 from storage.index.index_entries import EndShare, ShareLink, StoredObject

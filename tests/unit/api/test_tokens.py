@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus.ledger.records import ApiToken
-from daemon.api.access.tokens import token_id_of
+from daemon.api.access.tokens import _id_of
 from mesh.errors import UsageError
 
 TOKENS = {
@@ -15,9 +15,9 @@ TOKENS = {
 
 
 def test_a_token_is_named_by_its_id_or_by_a_name_that_it_alone_has() -> None:
-    assert token_id_of("ci", TOKENS) == "aa11"
-    assert token_id_of("aa11", TOKENS) == "aa11", "an id goes before a name"
-    assert token_id_of("gone", TOKENS) == "gone", "the ledger may know one that this copy does not"
+    assert _id_of("ci", TOKENS) == "aa11"
+    assert _id_of("aa11", TOKENS) == "aa11", "an id goes before a name"
+    assert _id_of("gone", TOKENS) == "gone", "the ledger may know one that this copy does not"
     with pytest.raises(UsageError, match="laptop") as told:
-        token_id_of("laptop", TOKENS)
+        _id_of("laptop", TOKENS)
     assert "bb22, cc33" in told.value.hint

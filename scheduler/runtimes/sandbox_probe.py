@@ -163,7 +163,7 @@ async def probe_rung(
         return None, refusal
     why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
-    mounts = (True, False) if rung is not SandboxLevel.BUBBLEWRAP and await _can_mount() else (False,)
+    mounts = [True, False] if rung is not SandboxLevel.BUBBLEWRAP and await _can_mount() else [False]
     can_landlock = rung is SandboxLevel.UID and confine.landlock_abi() >= confine.LANDLOCK_FILES_ABI_MIN
     if rung is SandboxLevel.UID and must_hide and not can_landlock:
         mounts, why = mounts[:-1], NEEDS_HIDING

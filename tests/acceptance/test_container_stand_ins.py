@@ -17,6 +17,7 @@ import pytest
 from scheduler.runtimes.procfs import numbers_in
 from tests.e2e import container_app
 from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.old_versions import unpack
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="mapping user ids needs root")]
 
@@ -116,6 +117,25 @@ def test_a_sandbox_that_cannot_hide_files_needs_consent_and_its_apps_restart_in_
 
         restart((), FREECLOUD_SANDBOX="uid")
         wait_until("the app runs with the files hidden", lambda: readable() == ["/etc/passwd"])
+
+
+@pytest.mark.nightly
+def test_an_upgrade_restarts_the_apps_that_can_read_the_machines_files(folder: Path) -> None:
+    (folder / "web").mkdir()
+    shutil.copy(container_app.__file__, folder / "web/app.py")
+    (folder / "web/app.yaml").write_text("name: web\ncommand: python app.py\n")
+    (letter := folder / "letter.txt").write_text("private")
+    letter.chmod(0o644)
+    with cluster(folder) as mesh:
+        mesh.nodes.append(node := mesh.new_node("n1"))
+        node.environment = unpack(folder / "old", "ec103fb0") | {"FREECLOUD_SANDBOX": "uid"}
+        assert node.up().status == 0
+        assert node.run("deploy", "--manifest", str(folder / "web/app.yaml")).status == 0
+        assert json.loads(node.get("web", f"/?{letter}")[2])["readable"] == [str(letter)]
+        node.kill_daemon()
+        node.environment = {"FREECLOUD_SANDBOX": "uid"}
+        assert node.up().status == 0
+        wait_until("the app runs with the files hidden", lambda: b'"readable": []' in node.get("web", f"/?{letter}")[2])
 
 
 @pytest.mark.parametrize(

@@ -13,16 +13,21 @@ from trio.testing import wait_all_tasks_blocked
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.log.log_store import LogStore
 from daemon.base.changes import ChangeSignal
+from daemon.cluster.fencing import announce
 from daemon.cluster.registration import Registration
 from daemon.cluster.rejoin import MemberSettings
 from daemon.config.home import Home
+from daemon.version import FEATURE_LEVEL
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
+
+
+def with_member() -> SimpleNamespace:
+    return SimpleNamespace(members={member(1).node_id: replace(member(1), feature_level=FEATURE_LEVEL)}, mesh=None)
 
 
 @dataclass
@@ -31,7 +36,7 @@ class TakenByATwin:
 
     registration: Registration
     times: int
-    state: LedgerState = field(default_factory=LedgerState)
+    state: SimpleNamespace = field(default_factory=with_member)
     proposed: list[object] = field(default_factory=list)
 
     async def propose(self, entry: RegisterBoot, *, deadline: float) -> None:
@@ -61,7 +66,7 @@ class NamesItLater:
     """A ledger that has taken the entry, and whose copy here is not that far."""
 
     boots: list[BootMark] = field(default_factory=list)
-    state: LedgerState = field(default_factory=LedgerState)
+    state: SimpleNamespace = field(default_factory=with_member)
 
     async def propose(self, entry: RegisterBoot, *, deadline: float) -> None:
         self.boots.append(entry.boot)
@@ -114,3 +119,18 @@ async def test_a_moved_home_votes_as_soon_as_it_is_named_even_on_where_it_listen
     errors: list[FreecloudError] = []
     await registration.run(cast(Ledger, cast(Any, ledger)), ChangeSignal(), errors.append)
     assert (errors, ledger.voted) == ([], [True])
+
+
+@pytest.mark.autojump
+async def test_a_joined_node_announces_its_addresses_once_it_has_its_own_record() -> None:
+    addresses, proposed = ("192.0.2.7:6700", "ws://gw.example.com"), []
+
+    async def propose(entry: ChangeMember, *, deadline: float) -> None:
+        proposed.append(entry.addresses)
+
+    ledger = SimpleNamespace(state=SimpleNamespace(members={}), propose=propose)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(announce, cast(Ledger, ledger), member(1).node_id, MemberSettings(addresses), ChangeSignal())
+        await wait_all_tasks_blocked()
+        ledger.state = with_member()
+    assert proposed == [addresses]

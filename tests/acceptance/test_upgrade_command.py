@@ -312,3 +312,14 @@ def test_an_older_mesh_stops_as_a_whole_once_all_nodes_are_reached_and_a_backup_
         assert "old n2" in ask(first, "SELECT * FROM notes")
         assert "Apache" in made.on("n2", "storage cat LICENSE").out
         wait_until("the app runs", lambda: first.client.get("/v1/apps/whereami")["healthy"] == 3)
+
+
+@pytest.mark.nightly
+def test_the_apps_that_become_private_are_named_before_anything_is_installed(wheel: Path) -> None:
+    with site(released_build(wheel.parent, LAST_RELEASE), ("root",)) as made:
+        assert made.on("n1", f"deploy --manifest {WHEREAMI}").status == 0
+        made.command = str(install(wheel, wheel.parent / "pipx-run"))
+        done = made.upgrade(wheel, QUICK)
+        assert (done.status, made.versions()) == (0, [OLD]), done
+        assert "run `freecloud apps set whereami public=true`" in done.err.partition("installing")[0], done.err
+        assert "only inside visitors" in made.mesh.nodes[0].client.get("/v1/apps/whereami")["access"]

@@ -1,7 +1,8 @@
-# Development tasks for freecloud. CI runs the same targets. Needs Python 3.11 or later, and make.
-# The distribution's Python comes first, because unoptimized builds, such as pyenv's, are 20% slower.
-PYTHONS := /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11
-SUITABLE := import ensurepip, sys; sys.exit(sys.version_info < (3, 11))
+# Development tasks for freecloud. CI runs the same targets. Needs make, and the Python in .python-version.
+VERSION := $(shell cat .python-version)
+# The machine's own Python comes first, because unoptimized builds, such as pyenv's, are 20% slower.
+PYTHONS := /usr/bin/python$(VERSION) /usr/local/bin/python$(VERSION) python$(VERSION) python3
+SUITABLE := import ensurepip, sys; sys.exit(not sys.version.startswith("$(VERSION)."))
 PYTHON ?= $(shell for each in $(PYTHONS); do $$each -c '$(SUITABLE)' 2>/dev/null && echo $$each && break; done)
 VENV := .venv
 BIN := $(VENV)/bin
@@ -32,11 +33,13 @@ help: ## show this list
 setup: $(STAMP) ## create .venv and install the command as .venv/bin/freecloud
 	@$(BIN)/python -m compileall -q $(PACKAGES)
 
-$(STAMP): requirements-dev.txt pyproject.toml
-	@test -x $(BIN)/python || $(or $(PYTHON),false) -c '$(SUITABLE)' || { \
-		echo "freecloud needs Python 3.11 or later with its venv module (python3-venv on Debian and Ubuntu)."; \
-		echo "Install it, or name it: make PYTHON=/path/to/python3"; exit 1; }
-	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
+HAS_VENV := $(BIN)/python -c '$(SUITABLE)' 2>/dev/null
+
+$(STAMP): requirements-dev.txt pyproject.toml .python-version
+	@$(HAS_VENV) || $(or $(PYTHON),false) -c '$(SUITABLE)' || { \
+		echo "freecloud needs Python $(VERSION) with its venv module. Install it, as with: uv python install $(VERSION)"; \
+		echo "Or name it: make PYTHON=/path/to/python$(VERSION)"; exit 1; }
+	@$(HAS_VENV) || $(PYTHON) -m venv --clear $(VENV)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements-dev.txt
 	PYTHONWARNINGS=ignore $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --config-settings editable_mode=compat -e .
 	@touch $@
@@ -52,7 +55,7 @@ postgres: setup ## download PostgreSQL from conda-forge for the tests of the man
 
 $(NODE_STAMP): dashboard/package-lock.json
 	@command -v npm >/dev/null || sh tests/system-packages.sh lint
-	@command -v npm >/dev/null || { echo "the dashboard's tools need Node.js 20.19 or later, with npm"; exit 1; }
+	@command -v npm >/dev/null || { echo "the dashboard's tools need Node.js 26 or later, with npm"; exit 1; }
 	$(NPM) ci --no-audit --no-fund --no-update-notifier --ignore-scripts
 	@touch $@
 

@@ -69,7 +69,7 @@ class Member:
             response = connection.getresponse()
             answer: dict[str, Any] = json.loads(response.read())
             return answer if response.status == 200 else None
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return None
         finally:
             connection.close()

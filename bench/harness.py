@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.machine import (
     BUSY,
@@ -224,10 +224,9 @@ class Run:
 
 
 Sample = Callable[[], float]
-T = TypeVar("T")
 
 
-def alternate(count: int, sides: Sequence[Callable[[], T]]) -> list[list[T]]:
+def alternate[T](count: int, sides: Sequence[Callable[[], T]]) -> list[list[T]]:
     """Take this many samples of each side, in turn, the first to go changing every round."""
     taken: list[list[T]] = [[] for _ in sides]
     for turn in range(count):

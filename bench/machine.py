@@ -102,7 +102,7 @@ def cpu_ticks(file: Path = Path("/proc/stat")) -> tuple[int, int]:
     """Since the boot: those in which the host ran somebody else, and all; zeros where the kernel won't say."""
     try:
         ticks = [int(word) for word in file.read_text().split()[1:9]]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0
     return ticks[-1], sum(ticks)
 
@@ -129,7 +129,7 @@ class Pressure:
     def _read(self) -> int | None:
         try:
             return stalled_us(self._file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
 
@@ -153,7 +153,7 @@ def _commit() -> str:
     try:
         commit = _git("rev-parse", "--short=10", "HEAD")
         return commit + ("+" if _git("status", "--porcelain", "--untracked-files=no", "--", *CODE) else "")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
 
 

@@ -12,15 +12,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.machine import ROOT
 from bench.samples import NotMeasuredError
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster
 from tests.e2e.namespaces import NetworkCluster, missing, network_cluster
-
-T = TypeVar("T")
 
 APP = "whereami"
 MANIFEST = ROOT / "examples" / APP / "app.yaml"
@@ -77,7 +75,7 @@ def unmeasured() -> Iterator[None]:
         raise NotMeasuredError(str(error)) from error
 
 
-def moment(what: str, reached: Callable[[], T | None], limit_s: float = LIMIT_S) -> T:
+def moment[T](what: str, reached: Callable[[], T | None], limit_s: float = LIMIT_S) -> T:
     """Look until the answer is true, finely.
 
     Raises:

@@ -81,7 +81,7 @@ class Visitor(threading.Thread):
                 connection.request("GET", "/")
                 with connection.getresponse() as response:
                     return response.status == 200
-        except (OSError, http.client.HTTPException):  # it counts as part of the gap
+        except OSError, http.client.HTTPException:  # it counts as part of the gap
             return False
 
 

@@ -12,7 +12,6 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, scratch, unmeasured
@@ -23,8 +22,6 @@ BUCKET = "streams"
 PATH = f"/v1/buckets/{BUCKET}/large"
 MEMORY_MIB = 150.0
 LIMIT_S = 3600.0
-
-T = TypeVar("T")
 
 
 class Endless(io.RawIOBase):
@@ -80,7 +77,7 @@ def measure(run: Run) -> None:
     run.figure(Figure("got back", size_mib / got_s, "MiB/s", basis))
 
 
-def timed(do: Callable[[], T]) -> tuple[T, float]:
+def timed[T](do: Callable[[], T]) -> tuple[T, float]:
     """What comes of it, and how many seconds it takes."""
     began = time.perf_counter()
     return do(), time.perf_counter() - began

@@ -163,5 +163,5 @@ def _values(action: argparse.Action, given: Mapping[str, str]) -> list[str]:
     options = argparse.Namespace(home=given.get("home"), node=given.get("node"), mesh=given.get("mesh"))
     try:
         return [name for name in ask(client_of(options, unlock_s=ANSWER_S), given) if PLAIN_WORD.fullmatch(name)]
-    except (FreecloudError, UsageError, KeyError, TypeError):
+    except FreecloudError, UsageError, KeyError, TypeError:
         return []  # no daemon, or none that answers now: there is nothing to offer, and nothing to say it to

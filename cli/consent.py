@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from cli import output
 from mesh.errors import FreecloudError, RefusedError
 
 DETACHES_DATA = "app.detaches-data"
-
-T = TypeVar("T")
 
 
 def add_detach_flag(parser: argparse.ArgumentParser) -> None:
@@ -19,7 +17,9 @@ def add_detach_flag(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--detach-data", action="store_true", help=summary)
 
 
-def send_with_consent(options: argparse.Namespace, request: dict[str, Any], send: Callable[[dict[str, Any]], T]) -> T:
+def send_with_consent[T](
+    options: argparse.Namespace, request: dict[str, Any], send: Callable[[dict[str, Any]], T]
+) -> T:
     """Send a request that creates releases. If the node wants consent, ask on a terminal and send it again."""
     if getattr(options, "detach_data", False):
         return send(request | {"detach_data": True})

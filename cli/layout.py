@@ -24,7 +24,7 @@ def columns(stream: TextIO) -> int:
         return int(named)
     try:
         return os.get_terminal_size(stream.fileno()).columns or DEFAULT_COLUMNS
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         return DEFAULT_COLUMNS
 
 

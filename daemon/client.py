@@ -207,7 +207,7 @@ class Client:
 
     def send_for_lines(
         self, method: str, path: str, content: BinaryIO, *, timeout: float, on_sent: Callable[[int], None]
-    ) -> Generator[Any, None, None]:
+    ) -> Generator[Any]:
         """Send a file as `send_file` does, and yield the documents of the streamed response as `lines` does."""
         headers = {"Content-Type": "application/octet-stream"}
         yield from _documents_of(*self._send(method, path, content, headers, timeout, on_sent))
@@ -234,7 +234,7 @@ class Client:
         body: Mapping[str, Any] | None = None,
         timeout: float | None = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Generator[Any, None, None]:
+    ) -> Generator[Any]:
         """Yield the JSON documents of a streamed response, one per line, until the daemon ends it."""
         payload = None if body is None else json.dumps(body).encode()
         headers = {**(headers or {}), **({} if payload is None else {"Content-Type": "application/json"})}
@@ -249,7 +249,7 @@ class Client:
         accept: str = "",
         timeout: float | None = 60.0,
         **query: object,
-    ) -> Generator[bytes, None, None]:
+    ) -> Generator[bytes]:
         """Stream the bytes of a response. Raises UnreachableError if it ends early."""
         payload = None if body is None else json.dumps(body).encode()
         headers = {"Accept": accept} if accept else {}
@@ -257,7 +257,7 @@ class Client:
         with connection:
             yield from _pieces_of(response)
 
-    def rest(self, path: str, etag: str, first: int, *, timeout: float = 60.0) -> Generator[bytes, None, None]:
+    def rest(self, path: str, etag: str, first: int, *, timeout: float = 60.0) -> Generator[bytes]:
         """Stream an object from the byte offset `first`.
 
         Raises:
@@ -287,7 +287,7 @@ class Client:
             self._check_level()
         try:
             connection, response = self._exchange(method, path, payload, headers, timeout)
-        except (MissingError, UsageError):  # this is how an old daemon refuses a route or a parameter
+        except MissingError, UsageError:  # this is how an old daemon refuses a route or a parameter
             if self._is_level_unknown:
                 self._check_level()
             raise

@@ -92,7 +92,7 @@ class WebSocket:
                     raise _lost("")
                 self._frames.receive_data(piece)
                 self._events.extend(self._frames.events())
-        except (BlockingIOError, ssl.SSLWantReadError):
+        except BlockingIOError, ssl.SSLWantReadError:
             return
         except (OSError, ValueError) as error:  # ValueError: another thread closed the socket
             raise _lost(getattr(error, "strerror", None) or str(error)) from error

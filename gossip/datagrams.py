@@ -104,7 +104,7 @@ class Datagrams:
             with trio.move_on_after(5.0):
                 answers = await trio.socket.getaddrinfo(host, port, family=self._socket.family, type=socket.SOCK_DGRAM)
                 found = (str(answers[0][4][0]), port)
-        except (OSError, UnicodeError, UsageError):
+        except OSError, UnicodeError, UsageError:
             found = None
         finally:
             self._resolving.discard(address)
@@ -142,6 +142,6 @@ def numeric_address(address: str) -> tuple[str, int] | None:
     try:
         host, port = split_address(address)
         ipaddress.ip_address(host)
-    except (UsageError, ValueError):
+    except UsageError, ValueError:
         return None
     return host, port

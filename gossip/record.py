@@ -318,7 +318,7 @@ class RecordStore:
             return None
         try:
             record = RECORD.decode(signed.record, NodeRecord)
-        except (ProtocolError, UpgradeNeeded):
+        except ProtocolError, UpgradeNeeded:
             return None
         inside = (record.node_id, record.boot_counter, record.version)
         return record if inside == (signed.node_id, signed.boot_counter, signed.version) else None

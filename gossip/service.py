@@ -294,7 +294,7 @@ class Gossip:
                 try:
                     sender, payload = self._cipher.decrypt(now, datagram)
                     packet = decode_packet(payload)
-                except (ProtocolError, UpgradeNeeded):
+                except ProtocolError, UpgradeNeeded:
                     self._undecodable += 1
                     continue
                 if self._sources.get(sender) != source:
@@ -310,7 +310,7 @@ class Gossip:
             return
         try:
             packet = decode_packet(message.payload)
-        except (ProtocolError, UpgradeNeeded):
+        except ProtocolError, UpgradeNeeded:
             self._undecodable += 1
             return
         self._swim.receive(trio.current_time(), caller.node_id, packet, source=LINK)

@@ -10,16 +10,13 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 from enum import Enum
-from typing import Any, TypeVar
-
-T = TypeVar("T")
-E = TypeVar("E", bound=Enum)
+from typing import Any
 
 _LEVEL = "level"
 _MEMBER_LEVELS: dict[type, dict[Any, int]] = {}
 
 
-def added(level: int, default: T, *, compare: bool = True) -> T:
+def added[T](level: int, default: T, *, compare: bool = True) -> T:
     """Declare a trailing field that this feature level added. It needs no new message version.
 
     The default is what all older data means, so it must never change.
@@ -27,7 +24,7 @@ def added(level: int, default: T, *, compare: bool = True) -> T:
     return dataclasses.field(default=default, compare=compare, metadata={_LEVEL: level})
 
 
-def added_members(level: int, *names: str) -> Callable[[type[E]], type[E]]:
+def added_members[E: Enum](level: int, *names: str) -> Callable[[type[E]], type[E]]:
     """Return a class decorator that declares the members of an enumeration that this feature level added."""
 
     def declare(cls: type[E]) -> type[E]:
@@ -69,7 +66,7 @@ def level_of(value: object) -> int:
     return highest
 
 
-def at_level(value: T, level: int) -> T:
+def at_level[T](value: T, level: int) -> T:
     """Return a record in which every field above this level, at any depth, has its default."""
     if level_of(value) <= level:
         return value

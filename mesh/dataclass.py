@@ -13,9 +13,7 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import MISSING, Field, FrozenInstanceError
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
-
-T = TypeVar("T")
+from typing import TYPE_CHECKING, Any, NoReturn
 
 FROZEN = {"frozen": True, "slots": True}
 
@@ -32,7 +30,7 @@ def enable_lazy_methods() -> None:
     _is_lazy = True
 
 
-def frozen(cls: type[T]) -> type[T]:
+def frozen[T](cls: type[T]) -> type[T]:
     """Build the equivalent of `dataclass(frozen=True, slots=True)(cls)` at a lower cost."""
     text = cls.__doc__
     cls.__doc__ = text or "a placeholder, so that `dataclasses` does not compute a signature for it"

@@ -10,9 +10,7 @@ Source: the shape of aioquic's `quic/connection.py` (`get_timer`, `handle_timer`
 from __future__ import annotations
 
 from math import ceil, inf
-from typing import Protocol, TypeVar
-
-OutputT_co = TypeVar("OutputT_co", covariant=True)
+from typing import Protocol
 
 NO_DEADLINE = inf
 """The value of `next_deadline()` when no timer is pending, so that only an input can make the state machine act."""
@@ -30,7 +28,7 @@ def align_to_grid(due: float) -> float:
     return ceil(due / TIMER_GRID_S) * TIMER_GRID_S
 
 
-class Machine(Protocol[OutputT_co]):
+class Machine[OutputT](Protocol):
     """An I/O-free state machine that `mesh.loop.driver` or the simulator runs. Times are monotonic seconds."""
 
     def tick(self, now: float) -> None:
@@ -42,5 +40,5 @@ class Machine(Protocol[OutputT_co]):
         The time is in the past only if a timer is overdue.
         """
 
-    def take_output(self) -> OutputT_co:
+    def take_output(self) -> OutputT:
         """Return and clear the effects that have accumulated since the last call."""

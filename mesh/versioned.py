@@ -17,7 +17,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgpack
 
@@ -25,7 +25,6 @@ from mesh.codegen import Convert, Kind, Upgrade, build_decoder, build_encoder
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
 
-T = TypeVar("T")
 SMALL_BYTES = 512
 """The msgpack packer's initial buffer. It fits Python's small-object allocator, unlike the default of 256 KiB."""
 
@@ -81,7 +80,7 @@ class Codec:
         """The decoder's size limits. Code that reads messages from a stream must not buffer more than these allow."""
         return self._limits
 
-    def message(
+    def message[T](
         self,
         kind: str,
         version: int = 1,
@@ -159,7 +158,7 @@ class Codec:
                 parts[-1] += packer.pack(value)
         return parts
 
-    def decode(self, payload: bytes | bytearray | memoryview, expected: type[T] | None = None) -> T:
+    def decode[T](self, payload: bytes | bytearray | memoryview, expected: type[T] | None = None) -> T:
         """Decode and validate a message.
 
         Args:

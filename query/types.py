@@ -121,7 +121,7 @@ class _Related(dict[int, int]):
         return dict.__contains__(self, type_) or (isinstance(type_, int) and type_ in self._enums)
 
     def get(self, type_: int, default: Any = None, /) -> Any:
-        return self[type_] if type_ in self else default  # noqa: SIM401  # this is `get`
+        return self[type_] if type_ in self else default  # this is `get`
 
 
 _ARRAYS = {

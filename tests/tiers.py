@@ -12,11 +12,9 @@ from __future__ import annotations
 
 import os
 import re
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import pytest
-
-T = TypeVar("T")
 
 TIERS = ("test", "integration", "nightly", "soak")
 
@@ -31,7 +29,7 @@ MISSING_DATA = "missing data: "
 MISSING_IN_KERNEL = "not available in this kernel or file system: "
 
 
-def sized(default: T, *, full: T) -> T:
+def sized[T](default: T, *, full: T) -> T:
     """Return `full` under `make soak`, and `default` in the other tiers."""
     return full if os.environ.get(FULL_SIZE) else default
 

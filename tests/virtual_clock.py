@@ -53,7 +53,7 @@ def _thread_files(name):
     for folder in Path("/proc/self/task").iterdir():
         try:
             yield int(folder.name), (folder / name).read_text()
-        except (FileNotFoundError, ProcessLookupError):  # the thread has ended
+        except FileNotFoundError, ProcessLookupError:  # the thread has ended
             continue
 
 

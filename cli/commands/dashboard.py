@@ -88,7 +88,7 @@ def _explain_tunnel(origin: str) -> None:
     server, ssh_port = connection[2:] if len(connection) == 4 else (socket.gethostname(), "22")
     try:
         login = f"{getpass.getuser()}@{server}"
-    except (KeyError, OSError):  # the user id has no name
+    except KeyError, OSError:  # the user id has no name
         login = server
     host, port = parts.netloc.removesuffix(f":{parts.port}"), parts.port or 80
     forward = f"{port}:{host}:{port}" if host == "127.0.0.1" else f"'{host}:{port}:{host}:{port}'"

@@ -159,7 +159,7 @@ def _bubblewrap_runs() -> bool:
     try:
         command = ["bwrap", "--unshare-user", "--ro-bind", "/", "/", "true"]
         return subprocess.run(command, capture_output=True, timeout=BUBBLEWRAP_S, check=False).returncode == 0
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 

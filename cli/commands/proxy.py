@@ -110,7 +110,7 @@ def _serve(listener: socket.socket, client: Client, app: str, port: int) -> None
     while True:
         try:
             local, _ = listener.accept()
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             continue
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE):

@@ -99,7 +99,7 @@ class Trust:
         connection.request("GET", f"/v1/certificate-proofs/{self._token_id}", headers=headers)
         try:
             answer = json.loads(connection.getresponse().read(PROOF_BYTES_MAX))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return {}
         return answer if isinstance(answer, dict) else {}
 

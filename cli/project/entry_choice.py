@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from cli import output
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.apps.detection.container_app import Source
-
-T = TypeVar("T")
 
 
 def add_entry_flag(parser: argparse.ArgumentParser) -> None:
@@ -30,7 +28,7 @@ def chosen_source(options: argparse.Namespace, source: Source) -> Source:
     return source._replace(kind="app", dockerfile="", entry=options.entry)
 
 
-def with_entry(options: argparse.Namespace, detect: Callable[[], T]) -> T:
+def with_entry[T](options: argparse.Namespace, detect: Callable[[], T]) -> T:
     """Detect the app. If it has several entry points, ask for one, store it in `options.entry`, and detect again."""
     from daemon.apps.detection.entry_points import SeveralEntries
 

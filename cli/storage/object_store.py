@@ -97,7 +97,7 @@ class ObjectStore:
     def remove(self, key: str) -> None:
         self.client.delete(path_of(self.bucket, key))
 
-    def read(self, stored: StoredObject, first: int) -> closing[Generator[bytes, None, None]]:
+    def read(self, stored: StoredObject, first: int) -> closing[Generator[bytes]]:
         """Stream an object from a byte offset. Raises the error `precondition` if it has been replaced."""
         return closing(self.client.rest(path_of(self.bucket, stored["key"]), stored["etag"], first))
 

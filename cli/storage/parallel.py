@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Condition, Thread
 from time import monotonic
-from typing import Generic, TypeVar
 
 from cli import output
 from daemon.base.sizes import format_size
@@ -20,14 +19,12 @@ AT_ONCE = 4
 
 SHOWN_EVERY_S = 0.1
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 Reached = Callable[[int], None]
 """A callback for the number of bytes of one file that have arrived. It raises once the command is interrupted."""
 
 
-def in_parallel(
+def in_parallel[Item, Result](
     items: Sequence[Item],
     act: Callable[[Item, Reached], Result],
     done: str,
@@ -44,7 +41,7 @@ def in_parallel(
     return 0
 
 
-def try_each(
+def try_each[Item, Result](
     items: Sequence[Item],
     act: Callable[[Item, Reached], Result],
     done: str,
@@ -85,7 +82,7 @@ def try_each(
     return errors
 
 
-class _Work(Generic[Item, Result]):
+class _Work[Item, Result]:
     """The work queue, progress and results shared by the threads of a parallel file operation.
 
     The threads never print, because one that is abandoned after Ctrl-C must not hold an output stream's lock.

@@ -92,5 +92,5 @@ class Machine:
         while not self._closed.wait(PING_S):
             try:
                 self.call("ping")
-            except (FreecloudError, ValueError):  # the next step reports it; ValueError if the pipes were closed
+            except FreecloudError, ValueError:  # the next step reports it; ValueError if the pipes were closed
                 return

@@ -37,7 +37,7 @@ def is_tar(path: Path) -> bool:
     try:
         with PortableTarFile.open(path) as archive:
             return archive.next() is not None
-    except (tarfile.TarError, EOFError):
+    except tarfile.TarError, EOFError:
         return False
 
 

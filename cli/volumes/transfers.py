@@ -147,7 +147,7 @@ def write_to_stdout(pieces: Iterable[bytes]) -> None:
         for piece in pieces:
             has_begun = True
             sys.stdout.buffer.write(piece)
-    except (FreecloudError, KeyboardInterrupt):
+    except FreecloudError, KeyboardInterrupt:
         with suppress(OSError):
             sys.stdout.buffer.write(BROKEN_OFF * has_begun)
         raise

@@ -16,7 +16,7 @@ from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from consensus.fsm.deferred_commits import DeferredCommits
 from consensus.fsm.long_entry import LongEntry
@@ -69,11 +69,7 @@ _NEXT = "SELECT min(entry) FROM answers WHERE entry > ?"
 _PRUNE = "DELETE FROM answers WHERE entry <= (SELECT entry FROM answers ORDER BY entry DESC LIMIT 1 OFFSET ?)"
 
 
-TablesT = TypeVar("TablesT", bound=PartTables)
-ValueT = TypeVar("ValueT")
-
-
-class SqlitePart(Generic[TablesT]):
+class SqlitePart[TablesT: PartTables]:
     """A sub-state-machine whose state is in a SQLite file that survives restarts.
 
     A file found to be damaged is marked. Every later call raises the error, and the node restarts without the file. If
@@ -423,7 +419,7 @@ class SqlitePart(Generic[TablesT]):
         self._state.close_file()
 
 
-class _DamageGuard(Generic[ValueT]):
+class _DamageGuard[ValueT]:
     """A context that discards the state file on DamagedError. It is a class for speed: requests enter it often."""
 
     __slots__ = ("_part", "_value")

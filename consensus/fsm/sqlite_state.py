@@ -44,7 +44,7 @@ SQLite resets the WAL only when all of it is checkpointed, which never happens i
 """
 
 Value = int | float | str | bytes | None
-Rows = Generator[tuple[Value, ...], None, None]
+Rows = Generator[tuple[Value, ...]]
 
 
 class SqliteState:

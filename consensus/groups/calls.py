@@ -7,7 +7,6 @@ from typing import Any
 
 from mesh.dataclass import dataclass
 from mesh.errors import MissingError
-from mesh.link.methods import RequestT, ResponseT
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
@@ -57,12 +56,12 @@ class GroupCalls:
         """The registered handlers, keyed by the names of the envelope method and the inner method."""
         self._envelopes: dict[str, Method[GroupRequest, GroupAnswer]] = {}
 
-    def register(
+    def register[RequestT, ResponseT](
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
     ) -> None:
         self._register(BULK if method.priority is Priority.BULK else CALL, method, handler)
 
-    def register_inline(
+    def register_inline[RequestT, ResponseT](
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
@@ -79,7 +78,7 @@ class GroupCalls:
     def silent_s(self, node_id: NodeId) -> float:
         return self._peers.silent_s(node_id)
 
-    async def call(
+    async def call[RequestT, ResponseT](
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> ResponseT:
         """Call a method of this group on a peer. The method must also be registered locally.

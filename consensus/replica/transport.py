@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from mesh.link.methods import Caller, Method, RequestT, ResponseT
+from mesh.link.methods import Caller, Method
 from mesh.loop.batch import Batch
 from mesh.names import NodeId
 
@@ -20,7 +20,7 @@ class RpcCaller(Protocol):
 
     def silent_s(self, node_id: NodeId) -> float: ...
 
-    async def call(
+    async def call[RequestT, ResponseT](
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> ResponseT: ...
 
@@ -28,11 +28,11 @@ class RpcCaller(Protocol):
 class RpcRegistry(Protocol):
     """The RPC server methods that a group's drivers need; see `mesh.rpc.server.RpcServer`."""
 
-    def register(
+    def register[RequestT, ResponseT](
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
     ) -> None: ...
 
-    def register_inline(
+    def register_inline[RequestT, ResponseT](
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],

@@ -8,7 +8,9 @@ from functools import partial
 
 from daemon.api.operations import Call
 from daemon.deploys.caller import Caller
-from daemon.deploys.jobs import DeployJob, Line
+from daemon.deploys.jobs import DeployJob
+from daemon.documents.apps import DeployLine
+from daemon.documents.projects import ProjectLine
 from daemon.web.answers import Lines
 from mesh.errors import UsageError
 from mesh.http.asgi import Receive, Scope, Send
@@ -37,7 +39,7 @@ def front_page_in(request: Mapping[str, object]) -> str | None:
     return "" if request.get("no_page_check") else None
 
 
-class JobProgress(Lines[Line]):
+class JobProgress[Line: DeployLine | ProjectLine](Lines[Line]):
     """A response that streams a job's lines. The checks came before the job, so a mistake is a plain 400."""
 
     def __init__(self, call: Call, job: DeployJob[Line]) -> None:

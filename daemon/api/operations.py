@@ -10,7 +10,7 @@ import re
 from collections.abc import Awaitable, Callable
 from dataclasses import field
 from importlib import import_module
-from typing import Any, Generic
+from typing import Any
 
 from starlette.requests import Request
 
@@ -20,7 +20,7 @@ from daemon.api.schemas import components, reference
 from daemon.api.services import Services
 from daemon.audit.entries import Entry
 from daemon.documents.problem import BrokenOff, Problem
-from daemon.web.answers import CONTENT, JSON, LINES, Content, D, Lines
+from daemon.web.answers import CONTENT, JSON, LINES, Content, Lines
 from daemon.web.auth import ANONYMOUS, LINK, Principal
 from daemon.web.validation import schema
 from mesh.dataclass import dataclass
@@ -84,7 +84,7 @@ class Call:
         self.request.scope[AGE] = age_s
 
 
-Handler = Callable[[Call], Awaitable[D | Lines[D] | Content]]
+type Handler[D] = Callable[[Call], Awaitable[D | Lines[D] | Content]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class LazyHandler:
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[D]):
+class Operation[D]:
     """One API route: an HTTP method, a path and its handler.
 
     Args:

@@ -56,7 +56,7 @@ def search(segments: Segments, wanted: Filter, limit: int) -> tuple[list[AuditEn
                 # A long request is written twice, and its outcome replaces "started".
                 if wanted.matches(entry) and (entry["outcome"] != "started" or entry["id"] not in found):
                     found[entry["id"]] = entry
-            except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+            except ValueError, LookupError, TypeError, AttributeError, RecursionError:
                 damaged += 1
         if len(found) >= limit:
             found = dict(sorted(found.items())[-limit:])

@@ -37,7 +37,7 @@ def read_hold(home: Path | str) -> LevelHold | None:
             "repeat": str(stored["repeat"]),
             "undo": str(stored["undo"]),
         }
-    except (FileNotFoundError, ValueError, LookupError, TypeError, OverflowError, RecursionError):
+    except FileNotFoundError, ValueError, LookupError, TypeError, OverflowError, RecursionError:
         return None  # the command replaces the file atomically
 
 

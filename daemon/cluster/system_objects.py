@@ -58,7 +58,7 @@ class SystemObjects:
         stored = self._files.find(self._bucket, self._prefix + path)
         await self._files.read(self._bucket, stored, emit_bytes, first=first, end=end)
 
-    async def chunks(self, path: str, size_bytes: int) -> AsyncGenerator[bytes, None]:
+    async def chunks(self, path: str, size_bytes: int) -> AsyncGenerator[bytes]:
         """Yield the content of an object that this node has found."""
         chunks: list[bytes] = []
 
@@ -96,7 +96,7 @@ class SystemObjects:
             return True
         return False
 
-    async def objects(self, prefix: str) -> AsyncGenerator[list[tuple[str, StoredObject]], None]:
+    async def objects(self, prefix: str) -> AsyncGenerator[list[tuple[str, StoredObject]]]:
         """Yield pages of the objects whose paths start with `prefix`, each with its path."""
         has_more, after, prefix = await self._refresh(), "", self._prefix + prefix
         while has_more:

@@ -374,7 +374,7 @@ def load_ports(home: Home) -> dict[str, str]:
     """
     try:
         stored = json.loads(home.ports.read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return {}
     if not isinstance(stored, dict):
         return {}

@@ -110,5 +110,5 @@ def read_untrusted_hosts(home: Path) -> set[tuple[str, Address]]:
     try:
         lines = map(str.split, untrusted_hosts_path(home).read_text().splitlines())
         return {(node, ip_address(address)) for node, address in lines}
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return set()

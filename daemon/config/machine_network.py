@@ -97,7 +97,7 @@ def _ipv6_routes() -> list[tuple[str, IPv6Network, IPv6Address]]:
 def _rows(path: str) -> list[list[str]]:
     try:
         return [line.split() for line in Path(path).read_text(errors="replace").splitlines()]
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return []  # the kernel lacks this protocol, or /proc/net is hidden
 
 

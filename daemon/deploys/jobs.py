@@ -6,7 +6,7 @@ import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
@@ -22,8 +22,6 @@ from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudErr
 from mesh.job import Job, Jobs
 from mesh.rpc.failures import sole_error
 
-Line = TypeVar("Line", bound=DeployLine | ProjectLine)
-
 STAGES = 2
 """A deploy's units of work: creating a release, and rolling it out."""
 
@@ -37,7 +35,7 @@ EARLY_CANCELLATIONS_KEPT = 256
 
 
 @dataclass(frozen=True, slots=True)
-class Work(Generic[Line]):
+class Work[Line: DeployLine | ProjectLine]:
     """A deploy that has passed its checks, and has changed nothing yet."""
 
     name: str  # of the job, such as "deploy.git"
@@ -58,7 +56,7 @@ def show_progress(job: Job, line: DeployLine | ProjectLine) -> None:
         job.done = 1
 
 
-class DeployJob(Generic[Line]):
+class DeployJob[Line: DeployLine | ProjectLine]:
     """A deploy that has started. It runs to its end whether or not anything follows it."""
 
     def __init__(self, caller: Caller, work: Work[Line]) -> None:
@@ -168,7 +166,7 @@ class DeployJobs:
         # A cancellation may arrive while its deploy is still being checked. Each has its caller's token and job id.
         self._early_cancellations: deque[tuple[str, str]] = deque(maxlen=EARLY_CANCELLATIONS_KEPT)
 
-    def start(self, caller: Caller, work: Work[Line]) -> DeployJob[Line]:
+    def start[Line: DeployLine | ProjectLine](self, caller: Caller, work: Work[Line]) -> DeployJob[Line]:
         """Start a job.
 
         Raises:

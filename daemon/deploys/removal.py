@@ -205,5 +205,5 @@ def secret_names(secrets: AppSecrets, app: str) -> list[str]:
     """Name an app's secrets. Unreadable ones must not prevent its removal, which is the only way to delete them."""
     try:
         return sorted(secrets.read(app))
-    except (DamagedError, MissingError):
+    except DamagedError, MissingError:
         return ["(cannot be decrypted)"]

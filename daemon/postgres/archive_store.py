@@ -83,7 +83,7 @@ class ArchiveStore:
         file.seek(0)
         reader = zstandard.ZstdCompressor(level=1, write_checksum=True).stream_reader(file, closefd=False)
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
                 yield piece
 
@@ -115,7 +115,7 @@ class ArchiveStore:
         if start == end:
             return len(parts)
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             for first in range(0, len(packed), PIECE_BYTES):
                 yield packed[first : first + PIECE_BYTES]
 
@@ -125,7 +125,7 @@ class ArchiveStore:
             await self._objects.put(path, content, Upload(CONTENT_TYPE, fields, if_none_match=("*",)))
         return len(parts) + 1
 
-    async def read_tail(self, generation: int, tail: Sequence[Part]) -> AsyncGenerator[bytes, None]:
+    async def read_tail(self, generation: int, tail: Sequence[Part]) -> AsyncGenerator[bytes]:
         """Yield a whole segment that has these parts and then zeros, which PostgreSQL takes for the end of the WAL."""
         digest = hashlib.sha256()
         for part in tail:
@@ -138,7 +138,7 @@ class ArchiveStore:
         for first in range(tail[-1].end, SEGMENT_BYTES, PIECE_BYTES):
             yield bytes(min(PIECE_BYTES, SEGMENT_BYTES - first))
 
-    async def read_file(self, generation: int, name: str) -> AsyncGenerator[bytes, None]:
+    async def read_file(self, generation: int, name: str) -> AsyncGenerator[bytes]:
         """Yield the content of a segment or a history file."""
         size_bytes = 0
         async with aclosing(self._unpacked(_path(generation, name))) as pieces:
@@ -157,7 +157,7 @@ class ArchiveStore:
         path = f"base/{generation}/{secrets.token_hex(8)}"
         await self._objects.put(path, packed, Upload(CONTENT_TYPE, late_fields=fields))
 
-    def read_base(self, base: Base) -> AsyncGenerator[bytes, None]:
+    def read_base(self, base: Base) -> AsyncGenerator[bytes]:
         """Yield the tar archive of a base backup."""
         return self._unpacked(f"base/{base.generation}/{base.path}")
 
@@ -177,11 +177,11 @@ class ArchiveStore:
                     pass
         except NoQuorumError:
             raise
-        except (UnavailableError, DamagedError):
+        except UnavailableError, DamagedError:
             return False
         return True
 
-    async def _unpacked(self, path: str) -> AsyncGenerator[bytes, None]:
+    async def _unpacked(self, path: str) -> AsyncGenerator[bytes]:
         if (size_bytes := await self._objects.size(path)) is None:
             raise MissingError(f"the PostgreSQL archive no longer has {path}")
         async with aclosing(unpacked(self._objects, path, size_bytes, f"{path} in the PostgreSQL archive")) as pieces:
@@ -226,7 +226,7 @@ def _read_part(file: BinaryIO, start: int, end: int) -> tuple[str, str, bytes]:
     return known, digest.hexdigest(), zstandard.ZstdCompressor(level=1, write_checksum=True).compress(content)
 
 
-async def unpacked(objects: SystemObjects, path: str, size_bytes: int, subject: str) -> AsyncGenerator[bytes, None]:
+async def unpacked(objects: SystemObjects, path: str, size_bytes: int, subject: str) -> AsyncGenerator[bytes]:
     """Yield the content of an object that is compressed with zstd. `subject` names it in errors."""
     async with aclosing(objects.chunks(path, size_bytes)) as chunks:
         reader = zstandard.ZstdDecompressor().stream_reader(BlockingReader(chunks), read_across_frames=True)  # type: ignore[arg-type]

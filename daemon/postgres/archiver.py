@@ -268,7 +268,7 @@ class Archiver:
         first, data_bytes = await self._ask(POSITION), int(await self._ask(DATA_BYTES))
         base = Base(generation, 0, archive.timeline_of(first), archive.segment_number(first), 0, data_bytes)
 
-        async def content() -> AsyncGenerator[bytes, None]:
+        async def content() -> AsyncGenerator[bytes]:
             nonlocal base
             while piece := await tool.read():
                 yield piece

@@ -41,7 +41,7 @@ async def inspect_here(context: PostgresContext, request: Inspect) -> Inspection
     def wal_end(copy_id: str) -> tuple[int, int]:
         try:
             return DataDirectory(programs, copy_id).wal_end()
-        except (OSError, DamagedError):  # a recovery then tries this copy after the readable ones
+        except OSError, DamagedError:  # a recovery then tries this copy after the readable ones
             return 0, 0
 
     return await trio.to_thread.run_sync(read)

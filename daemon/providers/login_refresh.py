@@ -66,7 +66,7 @@ def update_login(vault: Vault, provider: str, change: Callable[[Credential], Cre
             entry = read_login(vault, provider)
             changed = change(entry.credential)
             return entry if changed is None else vault.write(changed, entry.revision)
-        except (ConflictError, UnavailableError, OutcomeUnknown):
+        except ConflictError, UnavailableError, OutcomeUnknown:
             if time.monotonic() > deadline:
                 raise
         time.sleep(POLL_S)
@@ -113,7 +113,7 @@ class TokenSource:
             return
         try:
             self._credential = read_login(self._vault, self._credential.provider).credential
-        except (UnavailableError, OutcomeUnknown):  # work at the provider goes on with the last token
+        except UnavailableError, OutcomeUnknown:  # work at the provider goes on with the last token
             self._next_read = time.monotonic() + READ_PAUSE_S
 
     def _renew(self) -> None:

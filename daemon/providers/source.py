@@ -120,7 +120,7 @@ def resolved_ref(repo: str, ref: str, clone: Path | None) -> str:
 def _direct_url(installs: Iterable[metadata.Distribution]) -> str:
     try:
         return next(filter(None, (each.read_text("direct_url.json") for each in installs)), "")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 
@@ -170,7 +170,7 @@ def git_output(folder: Path, *arguments: str) -> str:
         done = subprocess.run(
             command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=GIT_S, check=True
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout.decode(errors="replace").strip()
 

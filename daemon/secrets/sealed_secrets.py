@@ -51,7 +51,7 @@ class SealedSecrets:
         """Return a secret's value, or b"" if it is not set or this node cannot decrypt it."""
         try:
             return self.plain(name)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return b""
 
     def seal(self, name: str, value: bytes) -> SecretRecord:
@@ -68,7 +68,7 @@ class SealedSecrets:
         """
         try:
             value = self._plain(record)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return None
         generation, key = self._keys.newest(self._ledger.state.keys, DATA)
         return replace(record, generation=generation, ciphertext=seal_secret(key, record.name, change(value)))

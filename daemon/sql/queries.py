@@ -103,7 +103,7 @@ async def carry_out(
 
 
 @asynccontextmanager
-async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient, None]:
+async def _connected(socket: Path, query: Query) -> AsyncGenerator[PgClient]:
     """A session for one query. Who gives up in the middle has the statement cancelled: else it would go on."""
     client: PgClient | None = None
     with trio.move_on_after(CONNECT_S):

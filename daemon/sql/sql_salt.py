@@ -40,7 +40,7 @@ class SqlSalt:
     def value(self) -> bytes:
         try:
             return self._sealed.plain(NAME)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             ring = self._keys.ring(self._ledger.state.keys, DATA)
             return hmac.digest(ring[0][1], b"sql-salt", "sha256") if ring else self._own
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 from starlette.responses import Response
@@ -25,7 +25,6 @@ CONTENT = "application/octet-stream"
 
 CHECK_TOKEN_EVERY_S = 2.0
 
-D = TypeVar("D")
 """A type of `daemon.documents`."""
 
 
@@ -43,14 +42,14 @@ def _encoded(value: Any) -> bytes:
     return _ENCODER.encode(value).encode()
 
 
-Emit = Callable[[D], Awaitable[None]]
+type Emit[D] = Callable[[D], Awaitable[None]]
 """Sends one document of a streamed answer; raises when the caller is gone, or may not have it any more."""
 
 Allow = Callable[[], Awaitable[None]]
 """Raises RefusedError when the caller may not go on."""
 
 
-class Lines(Response, Generic[D]):
+class Lines[D](Response):
     """An HTTP response that streams one JSON document per line, as the callback `produce` emits them.
 
     `produce` is not an async generator, because it may hold nurseries and cancel scopes, which must not span a yield.

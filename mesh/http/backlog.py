@@ -81,6 +81,6 @@ def queue_wait(sock: socket.socket) -> tuple[float, bool]:
     """
     try:
         state, waited_ms, received = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _INFO.size))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0.0, False
     return waited_ms / 1000, state != _ESTABLISHED and received > 1

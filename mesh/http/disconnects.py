@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 
 from mesh.http.exchange import Exchange
 from mesh.http.messages import PeerGone
 
-T = TypeVar("T")
 
-
-async def cancel_on_disconnect(exchange: Exchange, work: Callable[[], Awaitable[T]]) -> T:
+async def cancel_on_disconnect[T](exchange: Exchange, work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `work`, unless the client disconnects first.
 
     Raises:

@@ -179,7 +179,7 @@ class _PooledConnection:
         try:
             await self._connection.send(call_header(method.wire_name, remaining_ms(deadline)), *request)
             reply = await future.wait()
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             self.scope.cancel()
             return None
         except BaseException:

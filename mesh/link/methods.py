@@ -6,7 +6,6 @@ import math
 from dataclasses import field
 from enum import Enum
 from functools import cached_property
-from typing import Generic, TypeVar
 
 import trio
 
@@ -16,9 +15,6 @@ from mesh.link.mux_events import MESSAGE_BYTES_MAX
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.versioned import Codec, Limits
-
-RequestT = TypeVar("RequestT")
-ResponseT = TypeVar("ResponseT")
 
 RPC = Codec(Limits(total_bytes_max=4096, text_bytes_max=2048, bytes_max=2048, items_max=16))
 
@@ -42,7 +38,7 @@ class CallType(Enum):
 
 
 @dataclass(frozen=True)
-class Method(Generic[RequestT, ResponseT]):
+class Method[RequestT, ResponseT]:
     """The definition of an RPC method: its name, message types, required role, priority and call type."""
 
     name: str  # "gossip.push-pull"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
@@ -32,7 +32,6 @@ A flood then leaves most CPU time to other tasks, and a full accept queue still 
 SHED_BURST = 64
 """Connections shed without yielding, at three system calls each. Yielding for each would never drain the queue."""
 
-T = TypeVar("T")
 Admit = Callable[[trio.SocketListener, trio.SocketStream], None]
 
 
@@ -78,7 +77,7 @@ async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder 
         plain.detach()
 
 
-async def accept_filtered(
+async def accept_filtered[T](
     listener: trio.SocketListener, choose: Callable[[str], T | None], admit: Callable[[trio.socket.SocketType, T], None]
 ) -> None:
     """Pass connections whose address `choose` accepts to `admit`, until cancelled. Close the listener at the end.

@@ -11,13 +11,11 @@ import threading
 from collections.abc import Callable
 from queue import SimpleQueue
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
 from mesh.loop.clock import watch_readable
-
-T = TypeVar("T")
 
 
 class DedicatedThread:
@@ -46,7 +44,7 @@ class DedicatedThread:
         os.close(self._read_fd)
         os.close(self._write_fd)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """Run `function` in the thread and return its result. Cancellation waits for the job to finish."""
         self.start(function)
         result: T = await self.wait_result()
@@ -124,7 +122,7 @@ class DedicatedThread:
                 os.write(self._write_fd, b"\0")
 
 
-class _Work(Generic[T]):
+class _Work[T]:
     """A job for the worker thread, and its result or exception."""
 
     def __init__(self, function: Callable[[], T], *, has_waiter: bool = False) -> None:

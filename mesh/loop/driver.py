@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import trio
 
 from mesh.loop.sleep import Sleep
 from mesh.machine import Machine
 
-OutputT = TypeVar("OutputT")
 
-
-class Driver(Generic[OutputT]):
+class Driver[OutputT]:
     """Runs an I/O-free state machine at its deadlines and after each input.
 
     Call `wake()` or `step()` after feeding the machine an input. All inputs come from the trio thread, so the machine

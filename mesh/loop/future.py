@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 import trio
 
-ResultT = TypeVar("ResultT")
 
-
-class OneShotFuture(Generic[ResultT]):
+class OneShotFuture[ResultT]:
     """A one-shot future. Only the first result counts. It has no timeout of its own; use a cancel scope."""
 
     def __init__(self) -> None:

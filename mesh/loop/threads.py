@@ -10,14 +10,12 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
 from mesh.loop.clock import NodeClock
 from mesh.loop.poller import DirectPoller
-
-T = TypeVar("T")
 
 _WAKEUP_PIPE = trio.lowlevel.RunVar["_WakeupPipe | None"]("thread pool wake-up pipe")
 
@@ -32,7 +30,7 @@ class Threads:
         self._count = count
         self._limiter = trio.CapacityLimiter(count)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """Run `function` in a thread and return its result. Cancellation waits for the job to finish."""
         pipe = _wakeup_pipe()
         if pipe is None:
@@ -64,7 +62,7 @@ class _WakeupPipe:
         self._read_fd, self._write_fd = os.pipe()
         os.set_blocking(self._read_fd, False)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         task = trio.lowlevel.current_task()
         trio.lowlevel.start_thread_soon(
             function, lambda result: self._notify(task, result)

@@ -416,7 +416,7 @@ def _refusal_error(refusal: JoinRefusal) -> FreecloudError:
 def _signed_by_invite(invite_key: bytes, signed: bytes, signature: bytes) -> bool:
     try:
         VerifyKey(invite_key).verify(signed, signature)
-    except (BadSignatureError, ValueError, TypeError):
+    except BadSignatureError, ValueError, TypeError:
         return False
     return True
 

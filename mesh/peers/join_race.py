@@ -113,7 +113,7 @@ class JoinRace:
                 with trio.move_on_after(max(0.0, min(share_s, self._request_s))):
                     self._outcome = await send_request()
                     return True
-            except (UnavailableError, OutcomeUnknown):
+            except UnavailableError, OutcomeUnknown:
                 raise
             except FreecloudError as refusal:  # every member would give the same answer
                 self._outcome = refusal

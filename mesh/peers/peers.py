@@ -22,7 +22,7 @@ from mesh.link.link_table import LinkEvent as LinkEvent
 from mesh.link.link_table import LinkOpened as LinkOpened
 from mesh.link.link_table import LinksLagged as LinksLagged
 from mesh.link.link_table import LinkTable
-from mesh.link.methods import Caller, Method, RequestT, ResponseT
+from mesh.link.methods import Caller, Method
 from mesh.link.mux_events import MuxConfig
 from mesh.link.unary import UnaryRequest
 from mesh.loop.batch import Batch
@@ -323,7 +323,7 @@ class Peers:
         self._dialer.trust_changed()
         self._budget.keep_only(lambda node_id: self._trust.get(node_id) is not None)
 
-    async def call(
+    async def call[RequestT, ResponseT](
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> ResponseT:
         """Make a unary RPC to a peer, or to this node itself, and return the response.
@@ -348,7 +348,7 @@ class Peers:
                 continue
 
     @asynccontextmanager
-    async def stream(
+    async def stream[RequestT, ResponseT](
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> AsyncIterator[AsyncIterator[ResponseT]]:
         """Make a streaming RPC, and yield an async iterator over the responses.
@@ -372,7 +372,9 @@ class Peers:
                 if entered:
                     raise
 
-    def notify(self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT) -> bool:
+    def notify[RequestT, ResponseT](
+        self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT
+    ) -> bool:
         """Send a one-way message without blocking. Delivery is not guaranteed.
 
         Returns:
@@ -386,7 +388,9 @@ class Peers:
             node_id
         )
 
-    def notify_all(self, peers: Sequence[NodeId], method: Method[RequestT, ResponseT], request: RequestT) -> int:
+    def notify_all[RequestT, ResponseT](
+        self, peers: Sequence[NodeId], method: Method[RequestT, ResponseT], request: RequestT
+    ) -> int:
         """Send a one-way message to each of these other nodes, and return the number of failed sends."""
         payload = method.encode_oneway(request)
         unsent = 0
@@ -397,7 +401,7 @@ class Peers:
                 unsent += 1
         return unsent
 
-    def repeat(
+    def repeat[RequestT, ResponseT](
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, topic: int, every_s: float
     ) -> bool:
         """Send another node a one-way message that the caller sends every `every_s`, and return as `notify` does.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Generic, NoReturn
+from typing import Any, NoReturn
 
 import trio
 
@@ -33,8 +33,6 @@ from mesh.link.methods import (
     Call,
     Method,
     OpenTunnel,
-    RequestT,
-    ResponseT,
     rebuilt,
     remaining_ms,
 )
@@ -48,7 +46,9 @@ class LinkClosedError(Exception):
     """The link closed before the request was queued, so nothing was sent."""
 
 
-async def call_on(link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float) -> ResponseT:
+async def call_on[RequestT, ResponseT](
+    link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float
+) -> ResponseT:
     """Make a unary call on this link and return the response.
 
     Raises:
@@ -123,7 +123,7 @@ async def _read_reply(stream: MuxStream, method: Method[Any, Any], payload: byte
     return reply
 
 
-class ResponseStream(Generic[ResponseT]):
+class ResponseStream[ResponseT]:
     """An async iterator over the responses of a streaming call. It raises the same errors as a unary call."""
 
     def __init__(self, stream: MuxStream, method: Method[Any, ResponseT], deadline: float) -> None:
@@ -147,7 +147,7 @@ class ResponseStream(Generic[ResponseT]):
 
 
 @asynccontextmanager
-async def stream_on(
+async def stream_on[RequestT, ResponseT](
     link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float
 ) -> AsyncIterator[ResponseStream[ResponseT]]:
     """Start a streaming call and yield an iterator over its responses. Leaving the block cancels the call.
@@ -223,7 +223,7 @@ async def _stream(
         link.release(priority)
 
 
-def _decode_reply(method: Method[Any, ResponseT], reply: bytes | memoryview) -> ResponseT:
+def _decode_reply[ResponseT](method: Method[Any, ResponseT], reply: bytes | memoryview) -> ResponseT:
     match reply[:1]:
         case b"\0":
             return method.decode_response(reply[1:])

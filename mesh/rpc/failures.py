@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import TypeVar
 
 import trio
 
 from mesh.errors import FailedError, FreecloudError
-
-ResponseT = TypeVar("ResponseT")
 
 
 def sole_error(error: BaseException) -> FreecloudError:
@@ -29,7 +26,7 @@ def sole_error(error: BaseException) -> FreecloudError:
     raise error
 
 
-async def translate_errors(responses: AsyncGenerator[ResponseT, None]) -> AsyncGenerator[ResponseT, None]:
+async def translate_errors[ResponseT](responses: AsyncGenerator[ResponseT]) -> AsyncGenerator[ResponseT]:
     """Yield the responses of a streaming RPC that this node makes to itself.
 
     The handler's exceptions are converted to the errors that a caller on another node would receive.

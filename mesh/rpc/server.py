@@ -23,7 +23,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, DeadlineError, FailedError, FreecloudError, ProtocolError, RefusedError
 from mesh.faults import Isolation
 from mesh.link.link_streams import MuxStream, StreamBroken
-from mesh.link.methods import FAILURE, RPC, SUCCESS, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
+from mesh.link.methods import FAILURE, RPC, SUCCESS, Call, OpenTunnel, deadline_in, failure_of
 from mesh.link.methods import Caller as Caller
 from mesh.link.methods import CallType as CallType
 from mesh.link.methods import Method as Method
@@ -81,7 +81,7 @@ class RpcServer:
         self._dropped_oneways = self._malformed = self._timed_out = 0
         self._by_limit: Counter[str] = Counter()
 
-    def register(
+    def register[RequestT, ResponseT](
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT], Awaitable[ResponseT] | AsyncIterator[ResponseT] | None],
@@ -97,7 +97,7 @@ class RpcServer:
             raise AssertionError(f"the method {method.name!r} is registered twice")
         self._methods[method.name] = (method, handler)
 
-    def register_inline(
+    def register_inline[RequestT, ResponseT](
         self,
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
@@ -154,7 +154,7 @@ class RpcServer:
 
     # Local calls, which use no link.
 
-    async def call_local(
+    async def call_local[RequestT, ResponseT](
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> ResponseT:
         """Handle a unary call from this node to itself."""
@@ -166,12 +166,12 @@ class RpcServer:
                 raise sole_error(error) from error
         raise _deadline_error(method.name)
 
-    def stream_local(
+    def stream_local[RequestT, ResponseT](
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
-    ) -> AsyncGenerator[ResponseT, None]:
+    ) -> AsyncGenerator[ResponseT]:
         """Handle a streaming call from this node to itself."""
         _, handler = self._admit(trust, caller, method.name, CallType.STREAM)
-        return translate_errors(cast(AsyncGenerator[ResponseT, None], handler(caller, request)))
+        return translate_errors(cast(AsyncGenerator[ResponseT], handler(caller, request)))
 
     async def serve_local_tunnel(
         self,
@@ -211,7 +211,7 @@ class RpcServer:
                 raise _deadline_error(f"tunnel {kind!r}")
             task_status.started()
 
-    def notify_local(
+    def notify_local[RequestT, ResponseT](
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> None:
         """Handle a one-way message that this node sends to itself."""

@@ -188,7 +188,7 @@ def verify_signature(public_key: bytes, domain: bytes, message: bytes, signature
     """Return whether the signature is valid for this key, signing domain and message. Malformed input gives False."""
     try:
         VerifyKey(public_key).verify(_in_domain(domain, message), signature)
-    except (BadSignatureError, ValueError, TypeError):
+    except BadSignatureError, ValueError, TypeError:
         return False
     return True
 
@@ -252,7 +252,7 @@ def _is_self_signed(certificate: bytes, key: VerifyKey) -> bool:
         return False
     try:
         key.verify(signed, signature[1:])
-    except (BadSignatureError, ValueError):
+    except BadSignatureError, ValueError:
         return False
     return True
 

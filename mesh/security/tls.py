@@ -257,7 +257,7 @@ class TlsStream:
         except ssl.SSLWantReadError:
             self._has_unread = False
             return None
-        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+        except ssl.SSLZeroReturnError, ssl.SSLEOFError:
             return b""
         except ssl.SSLError as error:
             raise self._broken(error) from error

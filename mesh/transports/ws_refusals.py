@@ -97,7 +97,7 @@ def _problem(head: ResponseHead, body: bytes) -> dict[str, str]:
         return {}
     try:
         document = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     fields = document.items() if isinstance(document, dict) else ()
     return {key: value for key, value in fields if isinstance(value, str)}

@@ -70,7 +70,7 @@ class Session:
     async def _connect(self, offer: str) -> bool:
         try:
             await self._negotiate(offer)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise
         except Exception as error:  # aiortc rejects a description with anything from ValueError to AssertionError
             await self._send_control(error=f"aiortc reported {ascii(error)[:200]}")

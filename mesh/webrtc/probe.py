@@ -106,7 +106,7 @@ async def _query(stun: str) -> tuple[Stun, str, str]:
         with trio.fail_after(RESOLVE_S):
             # aioice uses STUN over IPv4 only.
             found = await trio.socket.getaddrinfo(address.host, address.port, socket.AF_INET, socket.SOCK_DGRAM)
-    except (OSError, UnicodeError, trio.TooSlowError):
+    except OSError, UnicodeError, trio.TooSlowError:
         return Stun.UNRESOLVED, "", ""
     host = str(found[0][4][0])
     try:

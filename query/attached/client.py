@@ -140,7 +140,7 @@ class InstanceClient:
                 other.sendall(requests.cancel(self.protocol.process, self.protocol.key))
                 with suppress(ConnectionError):
                     other.recv(1)  # the server closes the connection once it has acted
-        except (OSError, SqlError):
+        except OSError, SqlError:
             return False
         return True
 

@@ -6,7 +6,7 @@ import socket
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -43,8 +43,6 @@ READ_ONLY = "default_transaction_read_only"
 
 _REFUSED_SETTING = ("08P01", "0A000", "22023", "42501", "42704", "55P02")
 """The errors for a startup parameter. PgBouncer gives the first for every parameter that it does not track."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,7 +230,7 @@ class AttachedRelay(Relay):
         return FatalError("08006", f'lost the connection to attached database "{self.instance.name}"')
 
 
-async def _in_thread(work: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
+async def _in_thread[T](work: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
     try:
         return await trio.to_thread.run_sync(work, limiter=limiter)
     except RuntimeError as error:

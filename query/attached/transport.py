@@ -186,7 +186,7 @@ def channel_binding(connection: socket.socket) -> bytes:
 
     try:
         algorithm = x509.load_der_x509_certificate(certificate).signature_hash_algorithm
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return b""
     if algorithm is None:
         return b""

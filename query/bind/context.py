@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from query.bound.bound import Constant, Input
 from query.catalog.catalog import PG_CATALOG, Catalog
@@ -20,7 +20,6 @@ from query.types import UNKNOWN
 if TYPE_CHECKING:
     from query.bind.variables import VariableBinder
 
-T = TypeVar("T")
 
 STORED_CLAUSES = ("DEFAULT", "check constraints", "generation expressions", "index expressions")
 """The clauses of a table's own expressions, whose names were resolved when they were defined."""
@@ -184,7 +183,7 @@ class Context:
         return found.oid
 
 
-def with_fallback(context: Context, bind: Callable[[Context], T]) -> tuple[T, Context]:
+def with_fallback[T](context: Context, bind: Callable[[Context], T]) -> tuple[T, Context]:
     """Bind a statement under PostgreSQL's rules or, if they reject it, with `Context.lenient`.
 
     Args:

@@ -133,7 +133,7 @@ class FunctionSources(Calls):
             if function.result == RECORD and not function.columns:
                 continue
             returned = [type_ for _, type_ in function.columns] or [function.result]
-            if len(declared) <= len(returned) and all(map(_reads_as, returned, declared)):
+            if len(declared) <= len(returned) and all(map(_reads_as, returned, declared, strict=False)):
                 continue
             if len(written.calls) > 1:
                 what = "ROWS FROM() with multiple functions cannot have a column definition list"

@@ -75,7 +75,7 @@ def rows_compared(operate: Operate, name: str, left: Sequence[Bound], right: Seq
 
     is_plain = all(isinstance(each, ColumnOf | Constant | Input) for each in (*left[1:], *right[1:]))
     if not all(isinstance(each, ColumnOf | Constant | Input) for each in (*left, *right)):
-        left, right = list(map(_hidden, left, right)), list(map(_hidden, right, left))
+        left, right = list(map(_hidden, left, right, strict=False)), list(map(_hidden, right, left, strict=False))
 
     def before(rest: Bound, one: Bound, other: Bound) -> Bound:
         same = operate("=", one, other, at)

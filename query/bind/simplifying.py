@@ -77,7 +77,7 @@ class _Simplifier:
         kind: type = type(value)
         if kind is tuple:
             parts = tuple(map(self.part, value))
-            return value if all(map(is_, parts, value)) else parts
+            return value if all(map(is_, parts, value, strict=False)) else parts
         if kind is ColumnOf:
             return self._known.get((value.source, value.column), value)
         if kind is BoundQuery:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from query.bind.char_padding import width_of
 from query.bind.coercions import common_typmod, located
@@ -38,8 +37,6 @@ from query.parse.statement import parse
 from query.resolution.system_tables import OF_A_SEQUENCE, SEQUENCE, YIELDING_VIEWS, columns_of, system_table_named
 from query.resolution.types import type_of
 from query.types import INT8, OID, RECORD, TID
-
-T = TypeVar("T")
 
 
 class Sources(FunctionSources):
@@ -134,7 +131,7 @@ class Sources(FunctionSources):
         )
         return replace(query, outputs=tuple(outputs))
 
-    def within_view(self, view: View, bind: Callable[[], T], columns: Callable[[T], Sequence[Output | Bound]]) -> T:
+    def within_view[T](self, view: View, bind: Callable[[], T], columns: Callable[[T], Sequence[Output | Bound]]) -> T:
         """Call `bind` with the owner and the known columns of a view.
 
         A view is stored as text. Text that PostgreSQL's rules reject, such as `g = ROW(1)` for the alias of a

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from query.bound.bound import (
     Aggregated,
@@ -42,8 +42,6 @@ from query.bound.bound import (
 )
 from query.context import interrupts
 from query.errors import too_deep
-
-T = TypeVar("T")
 
 REPEATED_MAX = 32
 """How often the parts of an operand stand in it, on average."""
@@ -126,7 +124,7 @@ def rewritten(value: Any, change: Callable[[Any], Any]) -> Any:
     return replace(value, **new) if any(new[name] != part for name, part in known.items()) else value
 
 
-def within(value: object, kind: type[T]) -> list[T]:
+def within[T](value: object, kind: type[T]) -> list[T]:
     """All parts of this class, also those of queries in it."""
     interrupts.check()
     found: list[T] = []

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import chain
-from typing import TypeVar
 
 from query.catalog.definitions import (
     Check,
@@ -45,7 +44,6 @@ Named = dict[str, int]
 Member = EnumType | Function | Trigger | Extension
 """The objects of a database that are neither schemas nor relations."""
 
-M = TypeVar("M", bound=Member | DefaultPrivileges)
 
 Heading = tuple[type, int, str]
 """A kind of member, what contains it, and its name; "" stands for all names."""
@@ -291,7 +289,7 @@ class Catalog:
 
     # --- types, functions, triggers and extensions ------------------------------------------------------------
 
-    def _listed(self, kind: type[M], within: int, name: str = "") -> list[M]:
+    def _listed[M: Member | DefaultPrivileges](self, kind: type[M], within: int, name: str = "") -> list[M]:
         """Return the members under a heading, ordered by name and then by oid."""
         oids = self._members.get((kind, within, name))
         if not oids:

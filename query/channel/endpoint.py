@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import socket
 from collections.abc import AsyncGenerator, Callable, Iterable
-from typing import ClassVar, Generic
+from typing import ClassVar
 
 import trio
 
 from mesh.loop.clock import NodeClock
 from mesh.versioned import Codec
-from query.channel.messages import CHANNEL, Decoder, Heard, Message, encode
+from query.channel.messages import CHANNEL, Decoder, Message, encode
 
 RECEIVED_BYTES_MAX = 64 * 1024
 
 
-class MessageChannel(Generic[Heard]):
+class MessageChannel[Heard]:
     """Sends and receives the messages of one codec over a socket.
 
     The send queue has no limit of its own. Callers bound it by waiting for their replies.
@@ -51,7 +51,7 @@ class MessageChannel(Generic[Heard]):
             return self._end.send(said)
         except BlockingIOError:
             return 0
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             return len(said)  # nobody hears it; `heard` ends
 
     async def run(self) -> None:
@@ -63,7 +63,7 @@ class MessageChannel(Generic[Heard]):
                 del self._left[: self._send(self._left)]
             self._is_left = trio.Event()
 
-    async def heard(self) -> AsyncGenerator[Heard, None]:
+    async def heard(self) -> AsyncGenerator[Heard]:
         """What the other side says, until it is gone.
 
         Raises:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from mesh.errors import DeadlineError, ExhaustedError
 from query.channel.holder_channel import CALLS_MAX, HolderChannel, failed, too_many_calls
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from query.shards.holding.file import ShardFile
     from query.shards.holding.service import HolderService
 
-T = TypeVar("T")
 
 THREADS = 4
 """In each of three pools, so that neither long reads nor a silent instance keep the leader's polls waiting."""
@@ -104,7 +103,7 @@ class HolderRoutes(ChannelHolders):
     def _is_served_here(self, holder: str) -> bool:
         return holder == self.local or holder.startswith(INSTANCE_PREFIX)
 
-    def _submit(
+    def _submit[T](
         self, holder: str, seconds: float, work: Callable[[HolderService], T], *, is_poll: bool = False
     ) -> Future[T]:
         deadline = time.monotonic() + seconds

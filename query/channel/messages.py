@@ -12,7 +12,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from dataclasses import field
-from typing import Generic, TypeVar
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, ProtocolError, rebuild
@@ -22,7 +21,6 @@ from query.pgwire.limits import WireLimits
 CHANNEL = Codec(Limits(total_bytes_max=1024 * 1024 + 2048))
 """An entry of the ledger has to fit, and may have 1 MiB."""
 
-Heard = TypeVar("Heard")
 
 _LENGTH = struct.Struct(">I")
 
@@ -252,7 +250,7 @@ def encode(message: object, codec: Codec = CHANNEL) -> bytes:
     return _LENGTH.pack(len(payload)) + payload
 
 
-class Decoder(Generic[Heard]):
+class Decoder[Heard]:
     """Decodes a byte stream into messages. It buffers at most one incomplete message."""
 
     def __init__(self, codec: Codec) -> None:

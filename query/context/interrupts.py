@@ -20,13 +20,10 @@ from itertools import chain, compress
 from math import inf
 from operator import length_hint
 from time import monotonic, thread_time
-from typing import TypeVar
 
 import apsw
 
 from query.errors import SqlError
-
-T = TypeVar("T")
 
 STEPS = 5000
 """SQLite instructions between two calls of the progress handler: about 0.2 ms."""
@@ -106,7 +103,7 @@ def _interrupted() -> apsw.InterruptError:
     return apsw.InterruptError("the job was cancelled or has reached its deadline")
 
 
-def run_until(deadline: Deadline, job: Callable[[], T]) -> T:
+def run_until[T](deadline: Deadline, job: Callable[[], T]) -> T:
     """Run a job under a deadline.
 
     Once the deadline has fired, the job's result or SQL error is discarded. SQLite reports some interrupts as other
@@ -144,7 +141,7 @@ def check() -> None:
         _current.deadline.check()
 
 
-def checked(items: Iterable[T]) -> Iterable[T]:
+def checked[T](items: Iterable[T]) -> Iterable[T]:
     """Iterate once, with a safe point at the start and after every `ITEMS` items. Nothing is read ahead."""
     check()
     if length_hint(items, ITEMS + 1) <= ITEMS:
@@ -193,7 +190,7 @@ def give_way() -> None:
     check()
 
 
-def call_briefly(function: Callable[..., T], arguments: Sequence[object], seconds: float = BRIEF_S) -> T:
+def call_briefly[T](function: Callable[..., T], arguments: Sequence[object], seconds: float = BRIEF_S) -> T:
     """Call a function with a CPU budget. There is none outside the main thread, where no other session waits.
 
     Raises:

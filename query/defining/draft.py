@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 from query.backend import Notice
 from query.bind.coercions import located
@@ -48,8 +47,6 @@ from query.resolution.types import format_type
 from query.resolution.user_types import shown_user_type
 
 __all__ = ["Draft", "kind_of"]
-
-R = TypeVar("R", bound=Table | Index | View | SequenceOf | Member)
 
 
 class Draft:
@@ -254,7 +251,7 @@ class Draft:
             raise SqlError("42809", f'"{found.name}" is not a table')
         return found
 
-    def owned(self, found: R) -> R:
+    def owned[R: Table | Index | View | SequenceOf | Member](self, found: R) -> R:
         """The same; raises 42501 if it isn't this role's."""
         self.require_owner(found)
         if self.catalog.schema_of(found).name == PG_TEMP:

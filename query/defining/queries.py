@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import MaterializedView, Table, View
@@ -20,10 +19,6 @@ from query.parse import tree
 from query.parse.rewriting import fields_of, nodes, rewritten
 from query.parse.statement import parse
 from query.parse.written_queries import written
-
-N = TypeVar("N")
-
-V = TypeVar("V", bound=View | MaterializedView)
 
 Common = tuple[tree.CommonTable, ...]
 
@@ -63,7 +58,7 @@ class ViewNormalizer:
                 return self._fields(replace(found, targets=self._targets(found, common), sources=sources), common)
         return self._resolve(self._fields(found, common)) if fields_of(found) else found
 
-    def _fields(self, found: N, common: Common) -> N:
+    def _fields[N](self, found: N, common: Common) -> N:
         changes = {name: self._node(getattr(found, name), common) for name in fields_of(found)}
         return replace(found, **changes)  # type: ignore[type-var]  # it is a node
 
@@ -150,7 +145,7 @@ def query_of(view: View | MaterializedView) -> tree.Query:
     return found
 
 
-def with_relation_renamed(view: V, old: Sequence[str], new: Sequence[str]) -> V:
+def with_relation_renamed[V: View | MaterializedView](view: V, old: Sequence[str], new: Sequence[str]) -> V:
     """The view when a relation that it speaks of has another name, or stands in another schema."""
 
     def change(node: object) -> object:
@@ -164,7 +159,9 @@ def with_relation_renamed(view: V, old: Sequence[str], new: Sequence[str]) -> V:
     return replace(view, query=written(rewritten(query_of(view), change)))
 
 
-def with_columns_renamed(view: V, relation: Table | View, schema: str, names: Mapping[str, str | None]) -> V:
+def with_columns_renamed[V: View | MaterializedView](
+    view: V, relation: Table | View, schema: str, names: Mapping[str, str | None]
+) -> V:
     """The view when columns of a relation that it speaks of get other names, or are dropped (None)."""
     known = known_columns(view, relation)
 

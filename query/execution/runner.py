@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TypeVar
 
 import apsw
 import trio
@@ -24,8 +23,6 @@ from query.execution.reading.sqlite_errors import translated
 from query.execution.sequence.cache import NoValueLeft
 from query.shards.reading.errors import SnapshotTooOld
 from query.spill.rows import Pace
-
-T = TypeVar("T")
 
 ON_THE_LOOP_S = 0.004
 """A job's time slice on the event loop: less than a scheduler tick of a busy machine."""
@@ -213,7 +210,7 @@ class Runner:
         why = "user request" if self._is_cancelled else "statement timeout"
         return SqlError("57014", f"canceling statement due to {why}")
 
-    def run_now(self, job: Callable[[], T]) -> T:
+    def run_now[T](self, job: Callable[[], T]) -> T:
         """Run a job synchronously within one time slice, and return its result.
 
         Raises:
@@ -225,7 +222,7 @@ class Runner:
         finally:
             self._until = NEVER
 
-    def _take_turn(self, job: Callable[[], T], seconds: float) -> T:
+    def _take_turn[T](self, job: Callable[[], T], seconds: float) -> T:
         """Run a SQLite job on the event loop with a CPU time limit, so that it cannot stall other sessions.
 
         The limit is twice `seconds`, which leaves Python time to process SQLite's results.
@@ -233,7 +230,7 @@ class Runner:
         self._job_deadline = CpuBudget(2 * seconds, min(self._until, self._ends))
         return run_until(self._job_deadline, partial(translated, job))
 
-    async def run(
+    async def run[T](
         self,
         job: Callable[[], T],
         *,
@@ -292,7 +289,7 @@ class Runner:
             if may_leave is not None and self._thread_cpu_s > self.turn_s:
                 self._turns.was_long(self._statement)
 
-    async def _run_until_current(self, job: Callable[[], T], again: Callable[[], object] | None, ends: float) -> T:
+    async def _run_until_current[T](self, job: Callable[[], T], again: Callable[[], object] | None, ends: float) -> T:
         """Run SQLite work in a thread, retrying while its snapshot is older than the shard data on other nodes."""
         for pause_s in CATCH_UP_PAUSES_S:
             try:
@@ -306,11 +303,11 @@ class Runner:
                 raise self._ended()
         return await self._run_aside(job, ends)
 
-    async def run_pausing(self, job: Callable[[], T]) -> T:
+    async def run_pausing[T](self, job: Callable[[], T]) -> T:
         """Run a job that may call `pause_for`. Its thread is outside the shared limit, so the caller bounds those."""
         return await self._run_aside(job, time.monotonic() + self.limit_s, trio.CapacityLimiter(1))
 
-    def pause_for(self, act: Callable[[], Awaitable[T]]) -> T:
+    def pause_for[T](self, act: Callable[[], Awaitable[T]]) -> T:
         """Block a job of `run_pausing` while the session's task awaits `act`, which may run other jobs."""
 
         async def in_session() -> T:
@@ -324,7 +321,7 @@ class Runner:
 
         return trio.from_thread.run(in_session)
 
-    async def _run_aside(self, job: Callable[[], T], ends: float, threads: trio.CapacityLimiter | None = None) -> T:
+    async def _run_aside[T](self, job: Callable[[], T], ends: float, threads: trio.CapacityLimiter | None = None) -> T:
         self.refuse_cancelled()
         self._ends, self.was_aside, self._job_deadline = ends, True, Deadline(ends)
         try:
@@ -334,7 +331,7 @@ class Runner:
         finally:
             self._ends = NEVER
 
-    def _run_in_thread(self, job: Callable[[], T]) -> T:
+    def _run_in_thread[T](self, job: Callable[[], T]) -> T:
         lower_priority()
         began = time.thread_time()
         try:
@@ -343,7 +340,7 @@ class Runner:
         finally:
             self._thread_cpu_s = time.thread_time() - began
 
-    async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
+    async def run_between[T](self, job: Callable[[], T], *, is_long: bool) -> T:
         """Run internal SQLite work that is exempt from `statement_timeout` and never offloaded to another process."""
         before = self.timeout_s, self.deadline, self.may_leave, self._statement
         self.timeout_s, self.deadline, self.may_leave, self._statement = NEVER, None, None, 0

@@ -32,7 +32,7 @@ LIBRARY.add("interval_smaller", Scalar(lambda a, b: a if a[:16] < b[:16] else b)
 
 def _each(combine: Callable[..., int]) -> Scalar:
     """Field by field."""
-    return Scalar(lambda *intervals: pack(*map(combine, *map(unpack, intervals))))
+    return Scalar(lambda *intervals: pack(*map(combine, *map(unpack, intervals), strict=False)))
 
 
 LIBRARY.add("interval_pl", _each(lambda a, b: a + b))
@@ -106,7 +106,7 @@ def _scaled(interval: bytes, scale: Callable[[int], float]) -> bytes:
             more = int(seconds / 86_400)
             days, seconds = days + more, seconds - more * 86_400
         return pack(months, days + int(month_days), round(exact[2] + seconds * 1e6))
-    except (ValueError, OverflowError):  # of NaN, of infinity
+    except ValueError, OverflowError:  # of NaN, of infinity
         raise SqlError("22008", "interval out of range") from None
 
 

@@ -269,7 +269,7 @@ for _name, _written in {"": write, "_text": text_of}.items():
 def same(first: Json, second: Json) -> bool:
     """Equal as JSON: 1 is 1.0, and not true."""
     if isinstance(first, list) and isinstance(second, list):
-        return len(first) == len(second) and all(map(same, interrupts.checked(first), second))
+        return len(first) == len(second) and all(map(same, interrupts.checked(first), second, strict=False))
     if isinstance(first, dict) and isinstance(second, dict):
         return first.keys() == second.keys() and all(
             same(value, second[key]) for key, value in interrupts.checked(first.items())

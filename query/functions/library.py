@@ -10,7 +10,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from mesh.dataclass import dataclass
 from query.types import Value
@@ -90,8 +90,6 @@ VARIADIC = "*"
 
 Implementation = Inline | Scalar | Aggregate | Rows
 
-Call = TypeVar("Call", bound=Callable[..., Any])
-
 
 COMPARISONS: Mapping[str, Callable[[int, int], bool]] = {
     "eq": operator.eq,
@@ -134,7 +132,7 @@ class Library:
         for suffix, holds in COMPARISONS.items():
             self.add(f"{type_name}_{suffix}", Scalar(partial(_compared, holds, order)))
 
-    def scalar(self, *names: str, **kinds: bool) -> Callable[[Call], Call]:
+    def scalar[Call: Callable[..., Any]](self, *names: str, **kinds: bool) -> Callable[[Call], Call]:
         """Decorator of a function in Python; `kinds` are the fields of `Scalar`."""
 
         def register(call: Call) -> Call:

@@ -150,5 +150,5 @@ class GuessChecker:
                 for want in _for_rows(wants)
                 for number in want.numbers
             )
-        except (apsw.Error, SqlError):  # as when a table was just dropped; the follower makes an ordinary request
+        except apsw.Error, SqlError:  # as when a table was just dropped; the follower makes an ordinary request
             return False

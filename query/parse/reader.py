@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from query.context import interrupts
 from query.errors import SqlError, too_deep
 from query.parse.tokens import Kind, Token
 from query.parse.words import OF_FUNCTIONS, RESERVED
-
-T = TypeVar("T")
 
 DEPTH_MAX = 300
 """Of brackets within brackets: beyond it PostgreSQL says 54001, and Python would run out of its own stack."""
@@ -133,20 +131,20 @@ class Reader:
             self.refuse()
         return sign * int(self.advance().text)
 
-    def listed(self, read: Callable[[], T]) -> tuple[T, ...]:
+    def listed[T](self, read: Callable[[], T]) -> tuple[T, ...]:
         """One or more, with commas."""
         found = [read()]
         while self.take_mark(","):
             found.append(read())
         return tuple(found)
 
-    def in_brackets(self, read: Callable[[], T]) -> T:
+    def in_brackets[T](self, read: Callable[[], T]) -> T:
         self.expect_mark("(")
         found = read()
         self.expect_mark(")")
         return found
 
-    def deeper(self, read: Callable[[], T]) -> T:
+    def deeper[T](self, read: Callable[[], T]) -> T:
         """What may hold itself again and again."""
         self._depth += 1
         if self._depth > DEPTH_MAX:

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TypeVar, cast
-
-T = TypeVar("T")
+from typing import cast
 
 
 def fields_of(found: object) -> tuple[str, ...]:
@@ -28,7 +26,7 @@ def nodes(found: object) -> Iterator[object]:
             waiting.extend(getattr(node, name) for name in reversed(names))
 
 
-def rewritten(found: T, change: Callable[[object], object]) -> T:
+def rewritten[T](found: T, change: Callable[[object], object]) -> T:
     """The same tree with another node instead of each; `change` gets a node whose inner ones are changed already."""
     if isinstance(found, tuple):
         return cast(T, tuple(rewritten(item, change) for item in found))

@@ -156,7 +156,7 @@ class ClientProtocol:
                     rows.append(_row(body))
                     continue
                 event = _READERS[kind](self, body)
-            except (struct_error, ValueError, IndexError):
+            except struct_error, ValueError, IndexError:
                 raise broken(f"unexpected message type {chr(kind)} from the server") from None
             if event is not None:
                 return event

@@ -115,7 +115,7 @@ class Conversation:
                     await rest
                 if self._protocol.said_bytes > BLOCK_BYTES:
                     await self._send()  # a few bytes can ask for much, again and again
-        except (ClientGone, FatalError):
+        except ClientGone, FatalError:
             raise
         except Exception as error:
             self._fail(told_of(error))
@@ -135,7 +135,7 @@ class Conversation:
             code, what = ("57P05", "session") if is_idle else ("25P03", "in-transaction")
             hint = Limit.IDLE_SNAPSHOT.hint if not is_idle and seconds == self._limits.idle_snapshot_s else ""
             raise FatalError(code, f"terminating connection due to idle-{what} timeout", hint=hint) from None
-        except (ClientGone, FatalError):
+        except ClientGone, FatalError:
             raise
         except Exception as error:  # asked again, it would fail again: for ever, and before anybody else has a turn
             logger.exception("SQL client connection failed with an internal error")

@@ -141,7 +141,7 @@ def _read_binary(type_: int, number: int, settings: Settings, raw: bytes) -> Val
         raise malformed("insufficient data left in message")
     try:
         return codec_of(type_, settings).read_binary(raw, -1)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise SqlError("22P03", f"incorrect binary data format in bind parameter {number}") from None
 
 

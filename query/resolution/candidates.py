@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from query.resolution.casts import find_cast
 from query.resolution.polymorphism import POLYMORPHIC, bind
@@ -20,9 +20,6 @@ class Candidate(Protocol):
 
     @property
     def takes(self) -> tuple[int, ...]: ...
-
-
-C = TypeVar("C", bound=Candidate)
 
 
 class Refusal(Enum):
@@ -43,7 +40,7 @@ def accepts(given: Sequence[int], wanted: Sequence[int]) -> bool:
     return not polymorphic or bind(given, wanted) is not None
 
 
-def choose(given: Sequence[int], candidates: Iterable[C]) -> C | Refusal:
+def choose[C: Candidate](given: Sequence[int], candidates: Iterable[C]) -> C | Refusal:
     """The one that is meant, or why none can be chosen.
 
     Args:
@@ -64,7 +61,7 @@ def choose(given: Sequence[int], candidates: Iterable[C]) -> C | Refusal:
     return left[0] if len(left) == 1 else Refusal.AMBIGUOUS
 
 
-def _most(candidates: list[C], count: Callable[[tuple[int, ...]], int]) -> list[C]:
+def _most[C: Candidate](candidates: list[C], count: Callable[[tuple[int, ...]], int]) -> list[C]:
     """Those with the highest count."""
     counts = [count(candidate.takes) for candidate in candidates]
     best = max(counts)
@@ -87,7 +84,7 @@ def _preferred(given: Sequence[int], takes: tuple[int, ...]) -> int:
     return count
 
 
-def _by_category(given: Sequence[int], candidates: list[C]) -> list[C]:
+def _by_category[C: Candidate](given: Sequence[int], candidates: list[C]) -> list[C]:
     """Those that take, for each unknown argument, the category that all agree on, or strings if any takes them.
 
     Where some take the preferred type of that category, only they are left. All are, if there is no such category.
@@ -111,7 +108,7 @@ def _by_category(given: Sequence[int], candidates: list[C]) -> list[C]:
     return left or candidates
 
 
-def _as_the_known(given: Sequence[int], candidates: list[C]) -> list[C]:
+def _as_the_known[C: Candidate](given: Sequence[int], candidates: list[C]) -> list[C]:
     """The only one that would take the unknown arguments as well if they had the one type that the others have."""
     known = set(given) - {UNKNOWN}
     if len(known) != 1:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from mesh.dataclass import dataclass
 from query.types import Value
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from query.context.settings import Settings
     from query.errors import SqlError
     from query.prepared import ResultColumn, Row
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +67,7 @@ class Host(Protocol):
     def context(self) -> Context:
         """Return a new context for looking up types and relations along the search path."""
 
-    async def understand(self, text: str, job: Callable[[], T]) -> T:
+    async def understand[T](self, text: str, job: Callable[[], T]) -> T:
         """Run a job that parses a text, without blocking other sessions. The job may be begun twice."""
 
     async def execute(self, text: str, variables: Variables | None = None, *, limit: int | None = None) -> Result:

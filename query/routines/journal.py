@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
 from query.errors import SqlError
 from query.types import Value
-
-T = TypeVar("T")
 
 BYTES_MAX = 16 * 1024 * 1024
 """For the calls between two that write or wait."""
@@ -47,7 +45,7 @@ class Journal:
         """Whether the current attempt has made calls that are not recorded."""
         return self._bytes > BYTES_MAX
 
-    def through(self, name: Value, arguments: Sequence[Value], call: Callable[[], T], *, is_volatile: bool) -> T:
+    def through[T](self, name: Value, arguments: Sequence[Value], call: Callable[[], T], *, is_volatile: bool) -> T:
         """Return the recorded result of a call, or make the call and record it.
 
         A function that is not volatile is called once for equal arguments.

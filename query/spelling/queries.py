@@ -84,7 +84,10 @@ class Deparser(Sources):
         if found.order:
             raise unsupported("the spelling of VALUES with ORDER BY")
         types = self._types(found)
-        rows = (",".join(term.text for term in map(self.implied, map(self.item, row), types)) for row in body.rows)
+        rows = (
+            ",".join(term.text for term in map(self.implied, map(self.item, row), types, strict=False))
+            for row in body.rows
+        )
         text = f"VALUES {', '.join(f'({row})' for row in rows)}"
         own = [output.name for output in self.meanings.outputs[id(found)]]
         if not names or list(names) == own:

@@ -60,7 +60,7 @@ def canonical(type_: Any, value: Any) -> Any:
         dimensions, elements = msgpack.unpackb(value)
         of_element = _ELEMENTS[ELEMENT_OF[type_]]
         return msgpack.packb([dimensions, [None if each is None else of_element(each) for each in elements]])
-    except (TypeError, ValueError):  # during ALTER COLUMN TYPE, indexes see values of both types
+    except TypeError, ValueError:  # during ALTER COLUMN TYPE, indexes see values of both types
         return value
 
 

@@ -34,7 +34,7 @@ def key(names: Iterable[str], values: Iterable[str]) -> str:
 def key_of(table: Table, numbers: tuple[int, ...], values: Iterable[Value]) -> str:
     """Format stored values of these table columns as `Key (a, b)=(1, 2)`."""
     columns = named(table, numbers)
-    return key([column.name for column in columns], map(value, columns, values))
+    return key([column.name for column in columns], map(value, columns, values, strict=False))
 
 
 def value(column: Column | None, stored: Value) -> str:

@@ -67,7 +67,7 @@ def node(seen: CatalogContext, table: Table | None, text: str, *, is_pretty: boo
         if assigned:
             return in_lines(speller.assigned(terms[0], int(assigned[1]), int(assigned[2])))
         return in_lines(listed(speller.typed(term, BOOL) for term in terms))
-    except (SqlError, RecursionError):  # a backup needs it all the same
+    except SqlError, RecursionError:  # a backup needs it all the same
         return with_relation_names(seen, text)
 
 
@@ -233,7 +233,7 @@ def query(seen: CatalogContext, view: View, *, is_pretty: bool = False) -> str:
         speller.meanings.context.seen = {}
         speller.meanings.query(query_of(replace(view, query=text)), None)  # or it could not be restored here
         return f"{text};"
-    except (SqlError, RecursionError):  # a backup needs it all the same
+    except SqlError, RecursionError:  # a backup needs it all the same
         return with_relation_names(seen, _as_kept(with_later_columns_aside(seen.catalog, view)))
 
 

@@ -170,6 +170,6 @@ def _key_grouped_by(seen: CatalogContext, view: View, table: Table) -> Key | Non
     without = seen.catalog.with_changes([(table.oid, replace(table, keys=()))])
     try:
         Binder(Context(without, seen.database.oid, seen.role)).view_query(view)
-    except (SqlError, RecursionError):  # views that speak of each other cannot be tried
+    except SqlError, RecursionError:  # views that speak of each other cannot be tried
         return key
     return None

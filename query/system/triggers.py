@@ -132,7 +132,7 @@ def _condition(seen: CatalogContext, trigger: Trigger, *, is_pretty: bool) -> st
         found = parse_expression(trigger.when)
         speller.meanings.bind(found, condition_scope(speller.meanings, seen.catalog.table(trigger.table), OLD, NEW))
         return in_lines(speller.condition(found))
-    except (SqlError, RecursionError):  # a backup needs it all the same
+    except SqlError, RecursionError:  # a backup needs it all the same
         return ddl_text.with_relation_names(seen, trigger.when)
 
 

@@ -43,7 +43,7 @@ def with_inlined_triggers(change: BoundChange, context: Context) -> BoundChange:
         if conflict is not None and conflict.values is not None:
             update = replace(change, kind="update", values=conflict.values, given=conflict.given)
             conflict = replace(conflict, values=_fired(plan, update, context))
-    except (NotInlined, SqlError, RecursionError):  # the interpreter reports an error, if a row reaches it
+    except NotInlined, SqlError, RecursionError:  # the interpreter reports an error, if a row reaches it
         return change
     return replace(change, values=values, conflict=conflict, has_inlined_triggers=True)
 

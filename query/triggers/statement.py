@@ -108,7 +108,7 @@ class _Statement:
         refuse_twice([*changes, *locked])
         before = [settling.show(each) for each in changes]
         changes = settling.check_keys(changes, before)
-        found.applied.extend(zip(map(Applied, changes, before), old, strict=True))
+        found.applied.extend(zip(map(Applied, changes, before, strict=False), old, strict=True))
         return changes + locked, found
 
     def _old_rows(self, change: Changed) -> OldRows:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from query.catalog.definitions import Table
 from query.emit.queries import EmittedQuery
@@ -29,8 +29,6 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.execution.transaction import Transaction
     from query.routines.host import SessionHost
-
-T = TypeVar("T")
 
 
 def without_rows(change: Changed) -> Changed:
@@ -84,7 +82,7 @@ class Steps:
         self.transaction.taken.clear()  # a step that is repeated gives back only its own sequence values
         self.refuse_redefined()
 
-    async def compute(self, job: Callable[[], T]) -> T:
+    async def compute[T](self, job: Callable[[], T]) -> T:
         """Run a step that needs no new locks."""
         self._begin()
         transaction = self.transaction
@@ -100,7 +98,7 @@ class Steps:
             except SqlError as error:
                 transaction.check_plan(error)
 
-    async def lock(self, job: Callable[[WriteExecutor], tuple[list[Changed], T]], *like: Changed) -> T:
+    async def lock[T](self, job: Callable[[WriteExecutor], tuple[list[Changed], T]], *like: Changed) -> T:
         """Run a step until it holds the locks of the changes that it returns, and of the keys that it has noted.
 
         Args:

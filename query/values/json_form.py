@@ -10,14 +10,14 @@ import re
 from decimal import Decimal
 from functools import lru_cache
 from json.encoder import encode_basestring
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NoReturn
 
 from query.context import interrupts
 from query.errors import SqlError
 from query.values.numerics import parsed as parsed_number
 from query.values.numerics import printed
 
-Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | Decimal | bool | None"
+type Json = dict[str, Json] | list[Json] | str | int | Decimal | bool | None
 
 
 def invalid(detail: str = "") -> SqlError:

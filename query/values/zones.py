@@ -126,7 +126,7 @@ def _in_database(name: str) -> Zone | None:
         return None
     try:
         rules = ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):  # not there; no name at all; a folder's
+    except ZoneInfoNotFoundError, ValueError, OSError:  # not there; no name at all; a folder's
         return None
     always = rules.utcoffset(None)  # None: it changes
     return Zone(name, rules, fixed=None if always is None else _seconds(always), short=rules.tzname(None) or "")

@@ -59,7 +59,7 @@ def end(work: Path, end_ns: int) -> None:
 def _read(work: Path) -> list[list[int]]:
     try:
         return list(json.loads((work / RECORD).read_bytes()))
-    except (FileNotFoundError, ValueError):  # a power cut may leave it empty
+    except FileNotFoundError, ValueError:  # a power cut may leave it empty
         return []
 
 

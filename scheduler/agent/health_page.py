@@ -27,7 +27,7 @@ async def check_front_page(port: LocalPort, front_page: str, timeout_s: float = 
         for _ in range(1 + REDIRECTS_MAX):
             try:
                 head = await _request(port, url)
-            except (OSError, PeerGone, HttpRefused):
+            except OSError, PeerGone, HttpRefused:
                 return _failure("gets no valid response")
             if head.status >= 500:
                 return _failure(f"returns {head.status}", head.status)

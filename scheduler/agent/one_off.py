@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -41,7 +41,6 @@ from scheduler.runtimes.runtime import RENEW_EVERY_S, Run, RunExit
 if TYPE_CHECKING:
     from scheduler.agent.assignments import Ledger
 
-T = TypeVar("T")
 
 RELEASE_TIMEOUT_S = 600.0
 LEDGER_S = 5.0
@@ -74,7 +73,7 @@ def read_started(folder: ReplicaFolder) -> Started | None:
     """Return the record in a run's folder; None if the command was not started, or the record is damaged."""
     try:
         return RECORDS.decode((folder.path / RECORD_NAME).read_bytes(), Started)
-    except (OSError, FreecloudError):
+    except OSError, FreecloudError:
         return None
 
 
@@ -303,7 +302,7 @@ class OneOff:
         return asked_at
 
 
-async def _retry(request: Callable[[], Awaitable[T]]) -> T:
+async def _retry[T](request: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request until the ledger answers it. Claims and results are safe to repeat.
 
     Raises:

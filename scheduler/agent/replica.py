@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -57,8 +57,6 @@ if TYPE_CHECKING:
     from scheduler.agent.completion import Completion
     from scheduler.agent.container_launch import PreparedContainer
     from scheduler.agent.discovery import Discovery, Served
-
-T = TypeVar("T")
 
 
 RECOVER_AFTER_S = 1.0
@@ -371,7 +369,7 @@ class Replica:
 
         await clear_folder(self._around, self._folder)
 
-    async def _insist(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def _insist[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step that may fail, at growing intervals, saying why."""
         while True:
             try:

@@ -212,7 +212,7 @@ def read_built(folder: Path) -> Built | None:
         stored = json.loads((folder / BUILD_RECORD).read_bytes())
         stored |= {name: tuple(value) for name, value in stored.items() if isinstance(value, list)}
         return Built(**stored)
-    except (FileNotFoundError, NotADirectoryError, ValueError, TypeError, AttributeError):
+    except FileNotFoundError, NotADirectoryError, ValueError, TypeError, AttributeError:
         return None
 
 
@@ -227,7 +227,7 @@ def read_mounts(work: Path) -> dict[str, Path]:
     """Return the folder of each volume by its path in `work`, or nothing if the processes there use only links."""
     try:
         record = json.loads(work.with_name(MOUNTS_RECORD).read_bytes())
-    except (FileNotFoundError, ValueError):  # a power cut may truncate it, and the next run writes it again
+    except FileNotFoundError, ValueError:  # a power cut may truncate it, and the next run writes it again
         return {}
     return {path: Path(content) for path, content in record.items()}
 
@@ -265,7 +265,7 @@ def read_record(folder: ReplicaFolder, replica_id: str) -> ReplicaRecord | None:
     """Read a replica's record; None if it is missing or cannot be read."""
     try:
         record = RUNTIME.decode(folder.record.read_bytes(), ReplicaRecord)
-    except (OSError, FreecloudError):
+    except OSError, FreecloudError:
         return None
     return record if record.plan.replica_id == replica_id else None
 

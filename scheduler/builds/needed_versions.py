@@ -111,7 +111,7 @@ def _remember(workspace: Workspace, language: str, wanted: str, subject: str) ->
 def _read(builds: AppBuilds) -> list[tuple[int, str, str]]:
     try:
         stored = json.loads(builds.needed_versions.read_bytes())
-    except (FileNotFoundError, ValueError):  # after a power cut, the next build finds the need again
+    except FileNotFoundError, ValueError:  # after a power cut, the next build finds the need again
         return []
     return [(release, language, wanted) for release, language, wanted in stored]
 

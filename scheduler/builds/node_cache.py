@@ -117,7 +117,7 @@ def _obstacle(source: Path, project: NodeProject, name: str, before: Listing) ->
         return ""
     try:
         package = json.loads(read_source_file(source, name) or "")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return f"{name} is not valid JSON"
     if not isinstance(package, dict):
         return f"{name} is not a JSON object"
@@ -181,7 +181,7 @@ def _possible_reader(source: Path, installed: Listing) -> str:
             continue
         try:
             package = json.loads(read_source_file(source, path) or "")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue  # a test's fixture, whose scripts no package manager can have run
         scripts = table(package, "scripts") if isinstance(package, dict) else {}
         for script in filter(None, map(scripts.get, ("preinstall", "install", "postinstall"))):
@@ -197,7 +197,7 @@ def restore(builds: AppBuilds, source: Path, reuse: Reuse, builder: int | None) 
         record = json.loads((builds.modules / RECORD).read_bytes())
         if record["key"] != reuse.key or record["listing"] != digest(sorted(_walk(files))):
             return False
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return False
     old, new = os.fsencode(record["source"]), os.fsencode(source)
     if len(old) != len(new) or not all(_is_new_entry(name, reuse.before) for name in record["added"]):

@@ -106,7 +106,7 @@ def _json_object(text: str) -> dict[str, Any]:
     """Parse a file, or return nothing. The package manager reports an invalid one, if it needs it."""
     try:
         document = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}
 

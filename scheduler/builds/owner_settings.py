@@ -228,7 +228,7 @@ class OwnerSettings:
     def _text(self, path: Path) -> str:
         try:
             return decode_text(_read(path))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return ""
         except (OSError, ValueError) as error:
             self.notes.append(f"ignoring {path} on this node: {getattr(error, 'strerror', None) or error}")
@@ -272,7 +272,7 @@ def is_this_machine(host: str, port: int | None) -> bool:
     try:
         flags = 0 if may_be_local else socket.AI_NUMERICHOST
         addresses = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM, flags=flags)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False  # a proxy may still resolve it
     for family, kind, _, _, address in addresses:
         if ipaddress.ip_address(address[0]).is_loopback:

@@ -267,7 +267,7 @@ def _checked_record(tree: Path, app: str) -> Built:
 def _read_inputs(result: Path) -> str:
     try:
         return (result / INPUTS).read_text(errors="replace")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
 
 

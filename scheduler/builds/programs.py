@@ -124,5 +124,5 @@ def _real_node(found: str, resolved: Path) -> Path | None:
             cwd="/",
         )
         return Path(os.fsdecode(done.stdout.strip())).resolve(strict=True) if done.stdout.strip() else None
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None  # a launcher without a selected version

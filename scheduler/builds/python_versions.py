@@ -111,6 +111,6 @@ def _distributions(venv: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
                 continue
             try:
                 origin = json.loads(read_source_file(venv, str(file.with_name("direct_url.json"))) or "{}")
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 origin = {}  # pip treats it as a package from an index too
             yield re.sub(r"[-_.]+", "-", name[1]).lower(), version[1], origin if isinstance(origin, dict) else {}

@@ -301,7 +301,7 @@ def _caches_over_limit(apps: list[AppBuilds]) -> Iterator[Path]:
             if cache.exists():
                 try:
                     measured.append((size_file.stat().st_mtime, int(size_file.read_text()), cache))
-                except (FileNotFoundError, ValueError):  # the daemon was killed before it measured the cache
+                except FileNotFoundError, ValueError:  # the daemon was killed before it measured the cache
                     yield cache
     total = 0
     for used_at, size, cache in sorted(measured, reverse=True):

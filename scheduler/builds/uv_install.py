@@ -87,7 +87,7 @@ def read_uv_project(source: Path, install: str, settings_text: str = "") -> UvPr
     if not (source / names[1]).is_file():
         raise build_error(f"{install} needs {names[1]}, which is not in the source")
     texts = tuple(read_source_file(source, name) or "" for name in names)
-    lock, pyproject, settings = map(_parse, names, texts)
+    lock, pyproject, settings = map(_parse, names, texts, strict=False)
     named = "\n".join((*texts[1:], settings_text))
     try:
         required = (settings or pyproject.get("tool", {}).get("uv", {})).get("required-version", "").strip()

@@ -78,7 +78,7 @@ class VersionRecorder:
             if built is None:
                 return False
             is_agreed = await self._is_agreed(plan, built, fetch)
-        except (UnavailableError, OutcomeUnknown):
+        except UnavailableError, OutcomeUnknown:
             return True
         except (FreecloudError, OSError) as error:
             self._note(plan, f"cannot record the versions of this replica's packages: {error}")

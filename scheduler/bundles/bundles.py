@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 import trio
 from blake3 import blake3
@@ -23,8 +23,6 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
 from mesh.security import aes
 from scheduler.bundles.archive import LIMITS, Limits, digests, extract, inspect, skim
-
-T = TypeVar("T")
 
 BUNDLE_BYTES_MAX = 256 * 1024 * 1024
 PIECE_BYTES = 64 * 1024
@@ -148,7 +146,7 @@ class BundleStore:
             await trio.to_thread.run_sync(lambda: sealer.finish(self._folder / (name + SUFFIX), path))
         return StoredBundle(name, size)
 
-    async def read(self, bundle: str) -> AsyncGenerator[bytes, None]:
+    async def read(self, bundle: str) -> AsyncGenerator[bytes]:
         """The archive's bytes, piece by piece, each checked.
 
         Raises:
@@ -188,7 +186,7 @@ class BundleStore:
         async with self._inspections:
             return await self.with_archive(bundle, lambda archive: digests(archive, is_chosen, self._unpacked))
 
-    async def with_archive(self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
+    async def with_archive[T](self, bundle: str, use: Callable[[IO[bytes]], T]) -> T:
         """Do something with the archive itself, checked as a whole, in a worker thread."""
         path = self._path(bundle)
 

@@ -169,7 +169,7 @@ class BundleExchange(BundleFetcher):
         server.register(FETCH, self._serve_fetch)
         server.register(KEEP, self._serve_keep)
 
-    async def read(self, bundle: str, *, deadline: float) -> AsyncGenerator[bytes, None]:
+    async def read(self, bundle: str, *, deadline: float) -> AsyncGenerator[bytes]:
         """Yield the archive's bytes, after fetching the bundle if it is not here."""
         await self.ensure(bundle, self._holders(bundle), deadline=deadline)
         async with aclosing(self._store.read(bundle)) as pieces:

@@ -122,7 +122,7 @@ class Launcher:
             channel.connect(SOCKET_NAME)
             channel.send(GET_NAMESPACES)
             namespaces = calls.receive_descriptors(channel)[1]
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             namespaces = []
         if not namespaces:
             raise LaunchError("the container is not running")

@@ -128,7 +128,7 @@ def _read_in(root: str, path: str) -> str:
     folder = os.open(root, os.O_PATH | os.O_CLOEXEC)
     try:
         fd = calls.open_in_root(folder, path, os.O_PATH)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
     finally:
         os.close(folder)

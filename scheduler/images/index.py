@@ -27,7 +27,7 @@ def parse_index(content: bytes) -> dict[str, str] | None:
     """
     try:
         document = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not isinstance(document, dict) or not isinstance(entries := document.get("manifests"), list):
         return None

@@ -146,7 +146,7 @@ def _word_list(value: str) -> list[str] | None:
     """Read a command that is a JSON list of strings. A shell's `[ -f x ]` is not one."""
     try:
         words = json.loads(value) if value.lstrip().startswith("[") else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return words if isinstance(words, list) and all(isinstance(word, str) for word in words) else None
 

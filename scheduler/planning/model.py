@@ -188,7 +188,7 @@ class ClusterView:
         """Return the manifest of a release; None if it was removed, or this version cannot read it."""
         try:
             return decode_manifest(self.releases[app, release].manifest)
-        except (FreecloudError, KeyError):
+        except FreecloudError, KeyError:
             return None
 
     def facts(self, node_id: NodeId) -> NodeFacts:

@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Container, Hashable, Iterable, Mapping
 from dataclasses import replace
 from math import inf
-from typing import Generic, TypeVar
 
 from consensus.ledger.ledger_entries import Assign, Unassign
 from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
@@ -47,8 +46,6 @@ SEARCH_EVERY_S = 30.0
 BACKOFF_FIRST_S, BACKOFF_LAST_S = 60.0, 6 * 3600.0
 """After a failed move, the release avoids that node for twice the settling time, within these limits. It doubles."""
 
-K = TypeVar("K", bound=Hashable)
-
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
@@ -65,7 +62,7 @@ class _Backoff:
     until: float
 
 
-class _Ages(Generic[K]):
+class _Ages[K: Hashable]:
     """Tracks how long each node, app or replica has been in a given state, such as healthy, to time replica moves."""
 
     def __init__(self) -> None:

@@ -258,7 +258,7 @@ class ProviderApi:
                     raise httpx.ReadError("the response is too large or too slow")
         try:
             return Reply(response.status_code, response.headers, json.loads(received))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return Reply(response.status_code, response.headers, None)
 
 
@@ -308,7 +308,7 @@ def http_client(base_url: str) -> httpx.Client:
     timeout = httpx.Timeout(SILENT_S, connect=CONNECT_S)
     try:
         return httpx.Client(verify=system_context(), timeout=timeout, trust_env=not _is_loopback(base_url))
-    except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
+    except ImportError, ValueError, httpx.InvalidURL:  # the message may quote the proxy's password
         raise UsageError("cannot use the configured proxy", hint="set HTTPS_PROXY to an http:// URL") from None
 
 

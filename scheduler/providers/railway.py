@@ -209,7 +209,7 @@ class Railway(RailwayAccount, NodeHost):
             project = self._project(action, service_id)
             listed = self._list(action, queries.SERVICES, ("project", "services"), project=project.id)
             return project if any(node["id"] == service_id and not node["deletedAt"] for node in listed) else None
-        except (NotAuthorized, MissingError):  # Railway says either about an id that it does not know
+        except NotAuthorized, MissingError:  # Railway says either about an id that it does not know
             return None
 
     def _projects(self, action: str, name: str) -> list[Project]:

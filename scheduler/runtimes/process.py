@@ -221,7 +221,7 @@ class ProcessRun:
     async def renew(self, entitled: float) -> bool:
         try:
             self._update(_facts(await _ask(self._folder, self._facts.run_id, {"op": "renew", "entitled": entitled})))
-        except (OSError, UnavailableError, FailedError):
+        except OSError, UnavailableError, FailedError:
             return False
         return True
 
@@ -247,7 +247,7 @@ class ProcessRun:
                 await lines.send({"op": "watch", "run": self._facts.run_id, "changes": True})
                 while self._facts.exit is None:
                     self._update(_facts(await lines.receive()))
-        except (OSError, FailedError):  # no shim any more: its record tells, or its absence
+        except OSError, FailedError:  # no shim any more: its record tells, or its absence
             record = await trio.to_thread.run_sync(read_record, self._folder)
             if record is not None and record.run_id == self._facts.run_id and record.exit is not None:
                 self._update(record)
@@ -286,7 +286,7 @@ class ProcessRun:
         """Return whether the run has been asked to stop, or has ended."""
         try:
             status = await _ask(self._folder, self._facts.run_id, {"op": "status"})
-        except (OSError, UnavailableError, FailedError):
+        except OSError, UnavailableError, FailedError:
             return await self._has_ended()
         return bool(status["ending"] or status["exit"])
 
@@ -328,7 +328,7 @@ def read_record(folder: Path) -> RunFacts | None:
     """What the shim last wrote of its run; None when there is nothing, or nothing that can be read."""
     try:
         return _facts(json.loads((folder / RECORD_NAME).read_bytes()))
-    except (OSError, ValueError, ProtocolError):
+    except OSError, ValueError, ProtocolError:
         return None
 
 

@@ -70,7 +70,7 @@ def kill(pid: int, number: int) -> None:
     """Signal one process; nothing happens when it is dead, or somebody else's by now."""
     try:
         os.kill(pid, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return
 
 
@@ -78,7 +78,7 @@ def kill_group(group: int, number: int) -> None:
     """Signal a process group; nothing happens when it is empty."""
     try:
         os.killpg(group, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return
 
 

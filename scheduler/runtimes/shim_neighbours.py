@@ -112,7 +112,7 @@ def _ipv4_hosts(content: bytes) -> dict[str, str]:
         address, *names = line.split() or [""]
         try:
             _socket.inet_pton(AF_INET, address)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # an IPv6 address
         found |= {name: address for name in names if name not in found}
     return found

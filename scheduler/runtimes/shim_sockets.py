@@ -305,7 +305,7 @@ class SocketBroker:
         except ImportError as error:  # an upgrade has replaced the package under this process
             self._refusals.note(f"cannot serve the app's socket: {error}; restart the app")
             self._answer_connect(request, ECONNREFUSED)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._answer_connect(request, EINVAL)
             self._close_if_nobody_is_left()
         self._flow.take(DATAGRAM_COST if number == self._sendto_number else 1)
@@ -526,7 +526,7 @@ def _internet_address(pid: int, place: int, length: int) -> bytes:
         with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
             memory.seek(place)
             address = memory.read(min(length & 0xFFFFFFFF, ADDRESS_BYTES_MAX))
-    except (OSError, ValueError, OverflowError):
+    except OSError, ValueError, OverflowError:
         return b""
     return address if int.from_bytes(address[:2], "little") in (AF_INET, AF_INET6) else b""
 

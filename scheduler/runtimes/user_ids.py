@@ -135,7 +135,7 @@ class UserTable:
         """Read the table. Without one, replicas get new ids, and their files are given to them at their next start."""
         try:
             stored = dict(json.loads(self._path.read_bytes()))
-        except (FileNotFoundError, ValueError, TypeError):
+        except FileNotFoundError, ValueError, TypeError:
             return {}
         return {name: uid for name, uid in stored.items() if type(uid) is int and any(uid in ids for ids in self._ids)}
 

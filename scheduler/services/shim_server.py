@@ -76,7 +76,7 @@ class ShimServer:
                 if client is None:
                     await channel.send((await self._find(request)).encode())
                     return
-        except (OSError, trio.TooSlowError):
+        except OSError, trio.TooSlowError:
             return  # the shim has ended, or has stopped waiting
         await self._carry(request, client)
 

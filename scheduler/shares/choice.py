@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from gossip.record import SharedFolder
 from mesh.errors import RefusedError
@@ -22,10 +22,7 @@ class _HasPath(Protocol):
     def path(self) -> str: ...
 
 
-S = TypeVar("S", bound=_HasPath)
-
-
-def share_of(path: str, shares: Iterable[S]) -> S | None:
+def share_of[S: _HasPath](path: str, shares: Iterable[S]) -> S | None:
     """Return the innermost share that holds a path."""
     return max((each for each in shares if is_within(path, each.path)), key=lambda each: len(each.path), default=None)
 

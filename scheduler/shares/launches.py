@@ -69,7 +69,7 @@ def container_plan(launch: Launch, run: ContainerRun) -> tuple[ContainerRun, dic
             owners.for_container(each.owner, run.host.root_id, range(ID_COUNT) if uid else used, writable=each.writable)
             for each in launch.folders
         ]
-        keys["folders"] = list(map(_planned, launch.folders, maps))
+        keys["folders"] = list(map(_planned, launch.folders, maps, strict=False))
     else:
         keys["folders"] = [_planned(each, None) for each in launch.folders]
         if uid == os.geteuid():  # it is meant to run as the node's user, and only the container's root is that user

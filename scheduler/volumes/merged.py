@@ -277,7 +277,7 @@ class MergedVolume:
     def _read_record(self) -> tuple[dict[str, tuple[Stamp, Stamp]], set[str]]:
         try:
             folder_id, files, folders = json.loads(self._record_path.read_bytes())
-        except (FileNotFoundError, ValueError):  # a power cut may truncate it; then no file counts as deleted
+        except FileNotFoundError, ValueError:  # a power cut may truncate it; then no file counts as deleted
             return {}, set()
         if folder_id != self._folder_id():
             return {}, set()

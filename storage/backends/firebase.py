@@ -131,7 +131,7 @@ class FirebaseBackend(Backend):
         try:
             error = reply.json()["error"]
             explanation, reason = str(error["message"]), str((error.get("errors") or [{}])[0].get("reason"))
-        except (LookupError, TypeError, AttributeError):
+        except LookupError, TypeError, AttributeError:
             explanation, reason = reply.text(), ""  # a download reports errors as plain text
         if reply.status == 404 and "bucket does not exist" in explanation:
             hint = (
@@ -153,7 +153,7 @@ class _ServiceAccount:
         self._http = Transport(check_url("token URL", url, "allow_http" in settings), timeout_s)
         try:
             key = serialization.load_pem_private_key(account["private_key"].encode(), None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             key = None
         if not isinstance(key, rsa.RSAPrivateKey):
             raise UsageError("invalid service account file", why="its private_key is damaged or is not an RSA key")

@@ -133,7 +133,7 @@ class S3Backend(Backend):
         """Turn a lasting refusal into a warning, because the owner may protect the versions on purpose."""
         try:
             yield
-        except (RemoteUnreachable, Throttled):
+        except RemoteUnreachable, Throttled:
             raise
         except BackendError as error:
             self.deletion_warning = (

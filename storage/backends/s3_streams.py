@@ -18,7 +18,6 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 from urllib.parse import quote, unquote_plus
 from xml.etree.ElementTree import Element
 from xml.sax.saxutils import escape
@@ -47,8 +46,6 @@ PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 30.0, 30.0)
 FIRST_CONTACT_PAUSES = 2
 """A service that has never responded gets only so many of them, because the endpoint is probably wrong."""
 THROTTLE_S_MAX = 60.0
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +89,7 @@ class S3Streams:
             size = int(reply.headers["content-range"].rpartition("/")[2]) if reply.status == 206 else len(reply.body)
             return Version(size, reply.headers["etag"])
 
-    def read(self, key: str, version: Version) -> Generator[bytes, None, None]:
+    def read(self, key: str, version: Version) -> Generator[bytes]:
         """Yield the content of one version, a few ranges ahead. A failed range is requested again.
 
         Raises:
@@ -195,7 +192,7 @@ class S3Streams:
         except S3Error:
             raise self._client.http.malformed(what) from None
 
-    def _repeated(self, attempt: Callable[[], T], pauses_max: int | None = None) -> T:
+    def _repeated[T](self, attempt: Callable[[], T], pauses_max: int | None = None) -> T:
         for pause_s in PAUSES_S[: pauses_max if self._has_responded else FIRST_CONTACT_PAUSES]:
             try:
                 return attempt()
@@ -283,7 +280,7 @@ def trusting(ca_pem: str) -> ssl.SSLContext | None:
     """Make a TLS context for these certificates, or return None for the system's."""
     try:
         return client_context(ca_pem) if ca_pem else None
-    except (ssl.SSLError, ValueError, TypeError):
+    except ssl.SSLError, ValueError, TypeError:
         raise UsageError("invalid CA bundle", why="it must hold certificates in PEM format") from None
 
 
@@ -295,7 +292,7 @@ def check_object_key(key: str) -> str:
     return key
 
 
-def _in_thread(work: Callable[[], T]) -> Future[T]:
+def _in_thread[T](work: Callable[[], T]) -> Future[T]:
     """Run a request in a thread that, unlike a pool's, does not delay the exit after an interrupt."""
     future: Future[T] = Future()
 

@@ -161,7 +161,7 @@ def _supabase_url(text: str, allow_http: bool) -> str:
 def _is_public_supabase_key(key: str) -> bool:
     try:
         return bool(json.loads(base64.urlsafe_b64decode(key.split(".")[1] + "=="))["role"] == "anon")
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return key.startswith("sb_publishable_")
 
 
@@ -170,7 +170,7 @@ def _service_account(text: str) -> str:
     hint = "in the Firebase console, open Project settings, Service accounts, and generate a private key"
     try:
         found = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise UsageError(what, why="it is not JSON", hint=hint) from None
     if not isinstance(found, dict) or found.get("type") != "service_account":
         raise UsageError(what, why='it lacks "type": "service_account"', hint=hint)

@@ -54,7 +54,7 @@ class Reply:
         """Parse the body. Return None if it is not JSON."""
         try:
             return json.loads(self.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
     def text(self) -> str:
@@ -99,7 +99,7 @@ class Transport:
                 return self._exchange(idle, what, method, target, headers, body)
         try:
             connection = _Connection(self._base_url, self._timeout_s, self._tls or system_context())
-        except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
+        except ImportError, ValueError, httpx.InvalidURL:  # the message may quote the proxy's password
             why, hint = "the configured proxy cannot be used", "set HTTPS_PROXY to an http:// URL"
             raise RemoteUnreachable(what, why=why, hint=hint) from None
         return self._exchange(connection, what, method, target, headers, body)
@@ -133,7 +133,7 @@ class Transport:
         """Report a missing or mistyped field of a response as the service's fault."""
         try:
             yield
-        except (LookupError, TypeError, ValueError, AttributeError, OverflowError):
+        except LookupError, TypeError, ValueError, AttributeError, OverflowError:
             raise self.malformed(what) from None
 
     def pages(self, what: str, prefix: str, fetch: Callable[[str], Page]) -> Iterator[Entry]:

@@ -59,7 +59,7 @@ class PlainChunks:
                 _rename_into_place(disk, file)
             entry = ChunkEntry(len(chunk.ciphertext), chunk.generation, self._now_s())
             self._index.change({chunk.name: entry})
-        except (NoSpace, DamagedError):
+        except NoSpace, DamagedError:
             self._unsynced.pop(chunk.name, None)
             disk.remove(file + TEMPORARY)
             disk.remove(file)

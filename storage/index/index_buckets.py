@@ -78,7 +78,7 @@ class Buckets:
             found = self._cache[name] = _facts(row)
         return found
 
-    def each(self, first: str = "") -> Generator[BucketFacts, None, None]:
+    def each(self, first: str = "") -> Generator[BucketFacts]:
         """Yield the buckets from the name `first` on, as of the start of this batch. Finish before any change."""
         with closing(self._state.rows(_EACH, (first,))) as rows:
             yield from map(_facts, rows)

@@ -9,13 +9,11 @@ Source: the semantics of conditional writes are HTTP's (RFC 9110 section 13).
 from __future__ import annotations
 
 from enum import Enum
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.versioned import Codec, Limits
-
-T = TypeVar("T")
 
 FILES = Codec()
 """The codec of Raft entries."""
@@ -393,7 +391,7 @@ class BucketRecord:
     objects: tuple[StoredObject, ...]  # by key
 
 
-def decode_record(record: object, expected: type[T], codec: Codec = INDEX) -> T:
+def decode_record[T](record: object, expected: type[T], codec: Codec = INDEX) -> T:
     """Decode a column of an index row that `codec` wrote.
 
     Raises:

@@ -251,7 +251,7 @@ class ObjectTables:
         with closing(self._each(bucket.number, first, end, below)) as found:
             return list(islice(found, limit))
 
-    def _each(self, bucket: int, first: bytes, end: bytes, below: int) -> Generator[Version, None, None]:
+    def _each(self, bucket: int, first: bytes, end: bytes, below: int) -> Generator[Version]:
         """Yield the versions of the keys from `first` to before `end`; for `first`, only those under `below`."""
         last: Value = None if below == NUMBER_MAX else first
         with (

@@ -218,7 +218,7 @@ class UploadTables:
         row = self._row(_FIND, bucket.number, _encoded(key), upload_id)
         return None if row is None else _upload(row)
 
-    def each(self, bucket: BucketFacts, after: tuple[str, str] = ("", "")) -> Generator[OpenUpload, None, None]:
+    def each(self, bucket: BucketFacts, after: tuple[str, str] = ("", "")) -> Generator[OpenUpload]:
         """Yield the uploads after this key and id, in that order. Close it before the index changes."""
         with closing(self._rows(_EACH, bucket.number, _encoded(after[0]), after[1])) as rows:
             yield from map(_upload, rows)
@@ -259,7 +259,7 @@ class UploadTables:
     def _row(self, statement: str, *bindings: Value) -> tuple[Any, ...] | None:
         return self._state.row(statement, bindings) if self._index.has_uploads else None
 
-    def _rows(self, statement: str, *bindings: Value) -> Generator[tuple[Any, ...], None, None]:
+    def _rows(self, statement: str, *bindings: Value) -> Generator[tuple[Any, ...]]:
         if self._index.has_uploads:
             yield from self._state.rows(statement, bindings)
 

@@ -256,7 +256,7 @@ class Indexes:
         is_refused = False
         try:
             return await self._change(bucket_name, change, key_generation, deadline)
-        except (ConflictError, MissingError, UsageError):
+        except ConflictError, MissingError, UsageError:
             is_refused = True
             raise
         finally:

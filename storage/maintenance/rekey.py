@@ -173,7 +173,7 @@ class Rekey:
         if failure is not None:
             raise failure
 
-    async def _old_in(self, name: str) -> AsyncGenerator[Callable[..., Awaitable[bool]], None]:
+    async def _old_in(self, name: str) -> AsyncGenerator[Callable[..., Awaitable[bool]]]:
         """Yield a call that re-encrypts it for each part and each version that is under an old key."""
         bucket = self._files.bucket(name)
         async for parts in parts_of(partial(self._files.index, name), bucket):

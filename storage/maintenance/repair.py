@@ -282,7 +282,7 @@ class RepairWorker:
         began, lacking = trio.current_time(), set(nodes)
         try:
             ciphertext = await trio.to_thread.run_sync(self._store.get, name)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return lacking  # another holder sends it
         for node_id in nodes:
             if node_id in self._refusing:

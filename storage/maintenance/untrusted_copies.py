@@ -247,7 +247,7 @@ class UntrustedCopies:
         """Send a chunk to an untrusted node. Raises as `Peers.call`."""
         try:
             ciphertext = await trio.to_thread.run_sync(self._store.get, name)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return  # the copy is sent after the chunk is repaired
         await self._peers.call(
             untrusted_node,
@@ -289,7 +289,7 @@ class UntrustedCopies:
         """
         try:
             ciphertext = await trio.to_thread.run_sync(self._store.get, name)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return True  # nothing to compare with: another time
         for _ in range(FAILURES_MAX):
             start, end = sorted(self._rng.sample(range(len(ciphertext) + 1), 2))
@@ -298,7 +298,7 @@ class UntrustedCopies:
                 answer = await self._peers.call(
                     untrusted_node, UNTRUSTED_PROVE, challenge, deadline=trio.current_time() + PROVE_S
                 )
-            except (MissingError, DamagedError):
+            except MissingError, DamagedError:
                 return False  # an honest report of a lost chunk
             if hmac.compare_digest(answer.digest, proof_of(ciphertext, challenge)):
                 return True

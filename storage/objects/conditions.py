@@ -78,7 +78,7 @@ def seconds_of(field: str | None) -> int | None:
     try:
         date = parsedate_to_datetime(field)
         return int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -20,12 +19,10 @@ from storage.index.index_rules import key_problem
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
 
-T = TypeVar("T")
-
 PROGRESS_BYTES = 8 * 1024 * 1024
 
 
-async def stream_object(
+async def stream_object[T](
     files: Files,
     bucket: str,
     stored: StoredObject,

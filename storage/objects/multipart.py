@@ -298,7 +298,7 @@ class Multipart:
 
         try:
             await self._files.store(bucket, write, make_change, change_s=change_s)
-        except (ConflictError, MissingError):
+        except ConflictError, MissingError:
             return False
         return True
 

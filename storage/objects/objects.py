@@ -132,12 +132,12 @@ class Objects:
                 raise sole_error(error) from error
         return Written(Content(len(chunk), 0, pack_refs([encrypted.ref])), digest.hexdigest())
 
-    async def _write_many(self, cut: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> Written:
+    async def _write_many(self, cut: AsyncGenerator[bytes], cipher: ChunkCipher) -> Written:
         digest = md5()
         size = 0
         unread, read = trio.open_memory_channel[bytes](0)
 
-        async def chunks() -> AsyncGenerator[bytes, None]:
+        async def chunks() -> AsyncGenerator[bytes]:
             nonlocal size
             async with unread, aclosing(cut):
                 async for chunk in cut:
@@ -178,7 +178,7 @@ class Objects:
             async with send:
                 await self.read(content, old, send.send)
 
-        async def paced() -> AsyncGenerator[bytes, None]:
+        async def paced() -> AsyncGenerator[bytes]:
             began = last = trio.current_time()
             async for data in receive:
                 yield bytes(data)
@@ -203,7 +203,7 @@ class Objects:
         """
         size = sum(content.size_bytes for content in contents)
 
-        async def lists() -> AsyncGenerator[bytes, None]:
+        async def lists() -> AsyncGenerator[bytes]:
             refs: list[ChunkRef] = []
             for content in contents:
                 leaves = self._leaves(unpack_refs(content.refs), content.depth, cipher, 0, content.size_bytes)
@@ -252,11 +252,11 @@ class Objects:
         """Return how many chunks each transfer may have in flight."""
         return max(1, min(most, IN_FLIGHT_MAX // self._transfers))
 
-    async def _store_all(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_all(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher) -> list[ChunkRef]:
         with self._transfer():
             return await self._store_each(chunks, cipher)
 
-    async def _store_each(self, chunks: AsyncGenerator[bytes, None], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_each(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher) -> list[ChunkRef]:
         refs: list[ChunkRef | None] = []
         window = WINDOW_MIN
         room = trio.CapacityLimiter(self._window(window))
@@ -376,7 +376,7 @@ class Objects:
 
     async def _leaves(
         self, refs: Sequence[ChunkRef], depth: int, cipher: ChunkCipher, first: int, end: int
-    ) -> AsyncGenerator[tuple[ChunkRef, int, int], None]:
+    ) -> AsyncGenerator[tuple[ChunkRef, int, int]]:
         """Yield the chunks of a range, each with the offsets that are needed from it."""
         for ref, start, stop in refs_in_range(refs, depth, first, end):
             if not depth:
@@ -410,7 +410,7 @@ def md5() -> hashlib._Hash:
     return hashlib.md5(usedforsecurity=False)
 
 
-async def _resumed(head: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _resumed(head: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Yield the chunks already taken from a stream, dropping the references to them, and then the rest."""
     while head:
         yield head.pop()
@@ -418,7 +418,7 @@ async def _resumed(head: list[bytes], rest: AsyncIterator[bytes]) -> AsyncGenera
         yield chunk
 
 
-async def _cut(stream: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def _cut(stream: AsyncIterable[bytes]) -> AsyncGenerator[bytes]:
     """Split a stream into chunks, of which only the last may be short."""
     cutter = ChunkCutter()
     async for data in stream:
@@ -428,9 +428,7 @@ async def _cut(stream: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
         yield rest
 
 
-async def _runs(
-    leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int
-) -> AsyncGenerator[list[_PendingRead], None]:
+async def _runs(leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int) -> AsyncGenerator[list[_PendingRead]]:
     """Group chunks into runs of `length`. The first run has one chunk, because the client is waiting for it."""
     run: list[_PendingRead] = []
     wanted = 1
@@ -443,6 +441,6 @@ async def _runs(
         yield run
 
 
-async def _lists_of(refs: Sequence[ChunkRef]) -> AsyncGenerator[bytes, None]:
+async def _lists_of(refs: Sequence[ChunkRef]) -> AsyncGenerator[bytes]:
     for start in range(0, len(refs), LIST_REFS):
         yield pack_refs(refs[start : start + LIST_REFS])

@@ -175,7 +175,7 @@ class Files:
         await self._keys.make(bucket_id, deadline=deadline)
         try:
             await self.indexes.change(change.name, change, deadline=deadline)
-        except (ConflictError, UsageError, RefusedError):
+        except ConflictError, UsageError, RefusedError:
             # Only these errors prove that the bucket was not created. After any other, a client may be using it
             # already, and an unused key is harmless.
             with suppress(FreecloudError):
@@ -214,7 +214,7 @@ class Files:
     def _if_known(self, name: str) -> BucketFacts | None:
         try:
             return self.bucket(name)
-        except (MissingError, UnavailableError):
+        except MissingError, UnavailableError:
             return None
 
     # --- objects ----------------------------------------------------------------------------------------------
@@ -418,7 +418,7 @@ class Files:
             with self._uploads.running():
                 content = await self._rewritten(stored.content, old, bucket_key, began, pause_factor)
                 await self._commit(bucket, content, bucket_key, make_change, began=began, change_s=change_s)
-        except (ConflictError, MissingError):
+        except ConflictError, MissingError:
             return False
         return True
 

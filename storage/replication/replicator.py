@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain
 from math import inf
-from typing import TypeVar
 
 import trio
 
@@ -56,8 +55,6 @@ from storage.replication.placement import JOIN_POLL_S, JOIN_S, ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
 from storage.replication.write_quorum import StoreFullError, WriteQuorum
-
-ResultT = TypeVar("ResultT")
 
 STORE_S = 10.0
 """The time that one node gets to store a chunk before a handoff node is asked instead."""
@@ -524,7 +521,7 @@ class ChunkReplicator:
         found = self._store.get_nowait(name)
         return found if found is not None else await self._on_disk(lambda: self._store.get(name))
 
-    async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
+    async def _on_disk[ResultT](self, act: Callable[[], ResultT]) -> ResultT:
         """Run `act` in a thread. A DiskError is raised to the caller, and also ends `run`."""
         try:
             return await self._disk.run(act)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
-from typing import TypeVar
 
 import trio
 
@@ -27,8 +26,6 @@ from storage.replication.untrusted_calls import (
     StoreUntrustedChunk,
     proof_of,
 )
-
-ResultT = TypeVar("ResultT")
 
 DISK_THREADS = 4
 
@@ -95,7 +92,7 @@ class UntrustedStore:
             raise UsageError(f"the nonce must be {NONCE_BYTES} bytes long")
         return ChunkProof(proof_of(await self._on_disk(lambda: self._store.get(request.name)), request))
 
-    async def _on_disk(self, act: Callable[[], ResultT]) -> ResultT:
+    async def _on_disk[ResultT](self, act: Callable[[], ResultT]) -> ResultT:
         """Run `act` in a thread. A DiskError is raised to the caller, and also ends `run`."""
         try:
             return await trio.to_thread.run_sync(act, limiter=self._disk)

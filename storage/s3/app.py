@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import TypeVar
 from urllib.parse import unquote_to_bytes
 
 from mesh.errors import FreecloudError, MissingError, UnavailableError
@@ -34,7 +33,6 @@ SCOPE_OPERATION = "freecloud.s3.operation"
 SCOPE_ERROR = "freecloud.s3.error"
 """In the ASGI scope: the S3Error with which the request failed."""
 
-_T = TypeVar("_T")
 
 _TABLE = {(each.method, each.target, each.subresource, each.copies): each for each in OPERATIONS}
 
@@ -126,7 +124,7 @@ class S3App:
                 message = "The bucket must be in the path, not in the host name. Turn on path-style addressing."
                 raise S3Error(400, "InvalidRequest", message)
 
-    async def _authenticate(self, verify: Callable[[], _T]) -> _T:
+    async def _authenticate[T](self, verify: Callable[[], T]) -> T:
         try:
             return verify()
         except S3Error as error:

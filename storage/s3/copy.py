@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 from urllib.parse import parse_qs, unquote_to_bytes
 
 import trio
@@ -25,8 +24,6 @@ from storage.s3.operation import Operation, S3Request, Target
 from storage.s3.responses import Response, SlowXmlResponse, expected_error
 from storage.s3.xml_text import Children, timestamp
 
-T = TypeVar("T")
-
 _CHECKSUM = "x-amz-checksum-"
 
 
@@ -45,7 +42,7 @@ class Source:
         """The response's header that says which version was copied."""
         return {"x-amz-copy-source-version-id": self.version_id} if self.version_id else {}
 
-    async def stream(
+    async def stream[T](
         self, consume: Callable[[AsyncIterable[bytes]], Awaitable[T]], first: int = 0, end: int | None = None
     ) -> T:
         """Call `consume` with the bytes from `first` to before `end`. They end only if all could be read."""

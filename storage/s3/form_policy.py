@@ -67,7 +67,7 @@ def parse_policy(encoded: str) -> Policy:
     try:
         text = decode_text(base64.b64decode("".join(encoded.split()), validate=True))
         document = json.loads(_STRING_OR_LAST_COMMA.sub(_as_json, text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _invalid("it is not JSON in Base64") from None
     if not isinstance(document, dict) or not isinstance(document.get("conditions"), list):
         raise _invalid("it must be an object with a list named 'conditions'")

@@ -360,7 +360,7 @@ def _timestamp_of(headers: Mapping[str, str]) -> str:
     try:
         moment = parsedate_to_datetime(timestamp)
         return moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise S3Error(403, "AccessDenied", "The request needs a valid x-amz-date or Date header.") from None
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterable
-from typing import TypeAlias
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
@@ -18,7 +17,7 @@ DEPTH_MAX = 16
 ELEMENTS_MAX = 50_000
 """Enough for a list of 10,000 parts, each with a number, an ETag and a checksum."""
 
-Children: TypeAlias = Iterable[tuple[str, "str | int | bool | Children | None"]]
+type Children = Iterable[tuple[str, str | int | bool | Children | None]]
 """Elements as (name, value) pairs. A name may repeat, and an element whose value is None is left out."""
 
 _SPECIAL = re.compile("[&<>\x00-\x08\x0b-\x1f\ud800-\udfff\ufffe\uffff]")

@@ -577,7 +577,7 @@ def talk(address: str, alpn: str | None, *, pem: Path | None = None, words: byte
                 tls.sendall(words)
             while piece := tls.recv(65536):
                 heard += piece
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         pass  # refused within TLS: the same as closed, but for the alert
     return heard
 

@@ -322,7 +322,7 @@ def sleepers():
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             found += [path] if path.read_bytes() == b"sleep\x0086399\x00" else []
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
     return found
 

@@ -110,7 +110,7 @@ def start_daemon(node: Daemon, *flags: str) -> None:
 def is_running(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 
@@ -231,7 +231,7 @@ def test_a_restart_of_the_daemon_fails_no_get_and_repeats_no_post(
                 response = connection.getresponse()
                 response.read()
                 outcomes[number] = method, response.status
-            except (ConnectionError, IncompleteRead):  # the app writes the head and the body separately
+            except ConnectionError, IncompleteRead:  # the app writes the head and the body separately
                 outcomes[number] = method, "cut off"
             if keeps_alive and outcomes[number][1] != "cut off":
                 kept.append(connection)

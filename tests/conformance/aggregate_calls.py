@@ -127,7 +127,7 @@ class Library:
         found = functions.find(call.summary.name)
         assert isinstance(found, Aggregate)
         try:
-            rows = [tuple(map(_stored, row, kinds)) for row in call.rows]
+            rows = [tuple(map(_stored, row, kinds, strict=False)) for row in call.rows]
             if call.summary.is_ordered:
                 key = key_of(kinds[-1])
                 rows.sort(key=lambda row: b"\xff" if row[-1] is None else b"\0" + key(row[-1]))

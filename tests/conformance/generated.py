@@ -363,7 +363,7 @@ def _by_equality(mirror: Mirror, answer: Answer) -> Answer:
             return mirror.judge(f"select interval_hash_extended('{value}', 0)").rows[0][0]
         return "0" if value == "-0" and type_ in (types.FLOAT4, types.FLOAT8) else value
 
-    return replace(answer, rows=tuple(tuple(map(form, row, answer.types)) for row in answer.rows))
+    return replace(answer, rows=tuple(tuple(map(form, row, answer.types, strict=False)) for row in answer.rows))
 
 
 def is_wrong(cause: str) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import psycopg
 import trio
@@ -13,11 +12,10 @@ import trio
 from tests.conformance.served_sessions import serving_sessions
 from tests.postgres import Postgres
 
-T = TypeVar("T")
 Client = psycopg.Connection[tuple[object, ...]]
 
 
-def on_ours(talk: Callable[[Client], T]) -> T:
+def on_ours[T](talk: Callable[[Client], T]) -> T:
     def connected(conninfo: str) -> T:
         with psycopg.connect(conninfo, autocommit=True) as client:
             return talk(client)
@@ -30,7 +28,7 @@ def on_ours(talk: Callable[[Client], T]) -> T:
     return trio.run(serve)
 
 
-def on_theirs(postgres: Postgres, talk: Callable[[Client], T]) -> T:
+def on_theirs[T](postgres: Postgres, talk: Callable[[Client], T]) -> T:
     with psycopg.connect(postgres.conninfo(), autocommit=True) as client:
         client.execute("CREATE SCHEMA side_by_side; SET search_path = side_by_side; SET TimeZone = 'UTC'")
         try:

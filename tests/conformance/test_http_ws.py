@@ -116,7 +116,7 @@ async def collect(stream: trio.SocketStream, methods: list[str], count: int, *, 
         method = methods[len(answers)] if len(answers) < len(methods) else "GET"
         try:
             head = await next_head(stream, reader, method)
-        except (PeerGone, trio.BrokenResourceError):
+        except PeerGone, trio.BrokenResourceError:
             return Told(answers, closed=True)
         if head is None:
             return Told(answers, closed=True)
@@ -233,7 +233,7 @@ class Frames:
             if length >= 126:
                 length = int.from_bytes(await self._take(2 if length == 126 else 8), "big")
             return Frame(first & 0x0F, await self._take(length))
-        except (EOFError, trio.BrokenResourceError):
+        except EOFError, trio.BrokenResourceError:
             return None
 
     async def _take(self, count: int) -> bytes:

@@ -98,7 +98,7 @@ async def by_chunks(stream: trio.SocketStream, seen: list[str]) -> None:
                 await line()
             body = b"" if request.startswith(b"HEAD") else path.encode()
             await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(path), body))
-    except (EOFError, ValueError, trio.BrokenResourceError):
+    except EOFError, ValueError, trio.BrokenResourceError:
         return
 
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from functools import reduce
 from operator import or_
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from cli.demo.demo import Node as DemoNode
 from cli.demo.demo import kill_tree
@@ -28,8 +28,6 @@ from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FreecloudError
 from tests.e2e.leftovers import node_id, remove_groups
-
-T = TypeVar("T")
 
 WAIT_S = 60.0
 """Tenfold what any single step takes: an event under a deadline, never a measurement."""
@@ -326,7 +324,7 @@ class Cluster:
         return path.read_text(errors="replace")[-2000:] if path.exists() else ""
 
 
-def wait_until(what: str, reached: Callable[[], T | None], limit_s: float = WAIT_S, poll_s: float = POLL_S) -> T:
+def wait_until[T](what: str, reached: Callable[[], T | None], limit_s: float = WAIT_S, poll_s: float = POLL_S) -> T:
     """Ask from outside, by the API, until the answer is true; fails after the limit with the last error."""
     end = time.monotonic() + limit_s
     last = ""

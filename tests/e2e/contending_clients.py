@@ -172,7 +172,7 @@ def _ask(node: Daemon, method: str, rest: str, body: bytes | None = None, told: 
                 connection.request(method, f"/v1/buckets/{BUCKET}{rest}", body, told or {})
             answer = connection.getresponse()
             return answer.status, answer.read(), AGE_HEADER in answer.headers
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return CUT_OFF, b"", False
 
 

@@ -23,7 +23,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from tests.e2e.knot import Knot
@@ -173,11 +173,8 @@ def _error(status: int, code: int, message: str) -> Answer:
     return status, {"success": False, "errors": [{"code": code, "message": message}], "result": None}
 
 
-D = TypeVar("D", bound=Double)
-
-
 @contextmanager
-def running(double: D) -> Iterator[D]:
+def running[D: Double](double: D) -> Iterator[D]:
     with double:
         thread = threading.Thread(target=double.serve_forever, args=(0.02,))
         thread.start()

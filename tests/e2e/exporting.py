@@ -11,7 +11,7 @@ def command_line(pid: int) -> bytes:
     """Return a process's arguments, or nothing if it has exited."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return b""
 
 

@@ -19,7 +19,7 @@ def node_id(home: Path) -> str | None:
     """Whose home it is; None if it is nobody's (any more)."""
     try:
         return str(load_identity(Home(home).identity).node_id)
-    except (OSError, FreecloudError):
+    except OSError, FreecloudError:
         return None
 
 

@@ -81,7 +81,7 @@ class Live:
             self.ready = self.next()
             assert self.ready["type"] == "ready", self.ready
 
-    def __enter__(self) -> "Live":
+    def __enter__(self) -> Live:
         return self
 
     def __exit__(self, *details: object) -> None:

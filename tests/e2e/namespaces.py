@@ -21,11 +21,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from tests.e2e.cluster import Cluster, Daemon
-
-T = TypeVar("T")
 
 SUBNET = "10.77.0."
 MESH_PORT = 6700
@@ -127,7 +124,7 @@ class Namespace:
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=True, timeout=COMMAND_S)
         return done.stdout
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Run a function in there, in a thread that has moved in: what it opens stays of that network."""
         return self._inside.submit(function).result(COMMAND_S)
 

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, TypeVar
+from typing import Any
 
 HOST = "127.0.0.1"
 SECRET_PATH = "/services/T000/B000/secret-part-of-the-url"
@@ -129,9 +129,6 @@ def check_slack_message(body: bytes) -> Reply:
     return Reply(200, "ok")
 
 
-R = TypeVar("R", bound=Receiver)
-
-
 def webhook_double(*, secret: str = "") -> AbstractContextManager[WebhookDouble]:
     return _serving(WebhookDouble(secret))
 
@@ -141,7 +138,7 @@ def slack_double() -> AbstractContextManager[SlackDouble]:
 
 
 @contextmanager
-def _serving(receiver: R) -> Iterator[R]:
+def _serving[R: Receiver](receiver: R) -> Iterator[R]:
     class Handler(BaseHTTPRequestHandler):
         timeout = 30
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError
@@ -17,8 +16,6 @@ from tests.e2e.cluster import Daemon
 SIZES = (100, 5_000, 70_000, 1_300_000)
 PAUSE_S = 0.2
 REQUEST_S = 60.0
-
-T = TypeVar("T")
 
 
 class Customer(AtWork):
@@ -57,7 +54,7 @@ class Customer(AtWork):
         if found is not None and found != self.stored[key]:
             self.failures.append(f"{key} is something else")
 
-    def _twice(self, what: str, ask: Callable[[Daemon], T]) -> T | None:
+    def _twice[T](self, what: str, ask: Callable[[Daemon], T]) -> T | None:
         """What comes of it, through one node or through the next one."""
         for failures in (self.retries, self.failures):
             node = self._rng.choice(self._nodes)

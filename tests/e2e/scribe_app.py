@@ -105,7 +105,7 @@ class Scribe:
         """Return the answer, or None if the request has failed. It may then have had its effect or not."""
         try:
             status, _, body = self.node.get(self.name, self._target(verb, path, text), timeout=120)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return None
         return json.loads(body) if status == 200 else None
 

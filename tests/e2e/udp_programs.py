@@ -99,7 +99,7 @@ def answers(label: str, server: str, *, port: int = 53, source: str | None = Non
     ask = dns.query.tcp if tcp else dns.query.udp
     try:
         reply = ask(dns.message.make_query(f"{label}.{ZONE}", "A"), server, timeout=2, port=port, source=source)
-    except (dns.exception.Timeout, EOFError, ConnectionError):
+    except dns.exception.Timeout, EOFError, ConnectionError:
         return False
     return str(reply.answer[0][0]) == ANSWER
 

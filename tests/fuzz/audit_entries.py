@@ -36,7 +36,7 @@ def parse(raw: bytes) -> None:
     entry = _entry()
     try:
         fields = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if isinstance(fields, dict):
         entry.note_request(fields | {"token": SECRET, "values": {"A": SECRET}})

@@ -47,7 +47,7 @@ def parse(raw: bytes) -> None:
     read_example(texts.get(".env.example", ""))
     try:
         found = detect("shop", texts, texts, group=("worker",))
-    except (UsageError, ComposeFound):
+    except UsageError, ComposeFound:
         return
     assert found["manifest"] and not found["wanted"]
     try:

@@ -107,7 +107,7 @@ def _tell(swim: Swim, now: float, conversation: PushPullInitiator, step: bytes) 
     try:
         message: object = GOSSIP.decode(step)
         message = decode_packet(step) if isinstance(message, WirePacket) else message
-    except (ProtocolError, UpgradeNeeded):
+    except ProtocolError, UpgradeNeeded:
         return
     if isinstance(message, Packet):
         swim.receive(now, LIAR, message, source="l:1")
@@ -145,7 +145,9 @@ def _facts(name: str, boot_counter: int = 1) -> tuple[MemberFacts, Claim]:
 
 
 def _examples() -> tuple[bytes, ...]:
-    (mine, my_claim), (later, later_claim), (others, claim), (own, own_claim) = map(_facts, "aaol", (1, 2, 1, 1))
+    (mine, my_claim), (later, later_claim), (others, claim), (own, own_claim) = map(
+        _facts, "aaol", (1, 2, 1, 1), strict=False
+    )
     seen = Evidence(500, 3, 1, StreamOutcome.FAILED, link_closed=True)
     away, left = (
         Claim(ClaimBody(LIAR, 1 << 60, how, 5000, ""), bytes(64)) for how in (NodeStatus.AWAY, NodeStatus.LEFT)

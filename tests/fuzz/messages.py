@@ -59,7 +59,7 @@ def messages(raw: bytes) -> None:
 def _read(codec: Codec, raw: bytes, expected: type | None) -> object:
     try:
         return codec.decode(raw, expected)
-    except (ProtocolError, UpgradeNeeded):
+    except ProtocolError, UpgradeNeeded:
         return None
 
 

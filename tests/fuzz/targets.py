@@ -157,7 +157,7 @@ def gossip(raw: bytes) -> None:
         for arrived in sealed(datagram[0], datagram[1:]) if datagram else (b"",):
             try:
                 decode_packet(ours.decrypt(0.0, arrived)[1])
-            except (ProtocolError, UpgradeNeeded):
+            except ProtocolError, UpgradeNeeded:
                 continue
 
 

@@ -79,7 +79,7 @@ def test_any_bytes_are_a_message_or_an_error_of_the_tree(codec: Codec, raw: byte
 
 def is_cut_from(written: Any, tree: Any) -> bool:
     if isinstance(written, list) and isinstance(tree, list):
-        return len(written) <= len(tree) and all(map(is_cut_from, written, tree))
+        return len(written) <= len(tree) and all(map(is_cut_from, written, tree, strict=False))
     return bool(written == tree)
 
 
@@ -96,7 +96,7 @@ def test_anything_in_any_place_of_any_version_is_refused_or_read_as_it_was_writt
                     within[at] = odd
                     try:
                         message: object = codec.decode(msgpack.packb(tree))
-                    except (ProtocolError, UpgradeNeeded):
+                    except ProtocolError, UpgradeNeeded:
                         continue
                     written = codec.encode(message)
                     if version == present and msgpack.unpackb(written) != tree:  # added fields lose their defaults
@@ -207,7 +207,7 @@ def test_any_bytes_of_an_upstream_are_a_response_or_refused(raw: bytes, method: 
         if isinstance(head, ResponseHead):
             while isinstance(reader.next_body(), bytes):
                 pass
-    except (HttpRefused, PeerGone):
+    except HttpRefused, PeerGone:
         assert reader.failed
 
 

@@ -74,7 +74,7 @@ def at_once(task: Coroutine[Any, Any, None]) -> None:
     """Run what never waits."""
     try:
         task.send(None)
-    except (StopIteration, ClientGone, FatalError):
+    except StopIteration, ClientGone, FatalError:
         return
     raise AssertionError("it waits for something")
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from urllib.parse import parse_qs, unquote, urlsplit
 
 import graphql
@@ -32,9 +32,6 @@ from tests.e2e.internet import Internet, Machine
 from tests.providers.containers import Containers
 from tests.providers.schemas import OpenApi, graphql_schema, path_pattern
 from tests.providers.untyped_graphql import execute_untyped
-
-D = TypeVar("D", bound="Double")
-F = TypeVar("F", bound=Callable[..., Any])
 
 NOWHERE = "http://127.0.0.1:9"
 """The URL of every provider without a double: a closed port."""
@@ -109,7 +106,9 @@ class Fault:
         assert self.reached.wait(WAIT_S), f"no request matched {self.pattern!r}"
 
 
-def route(method: str, template: str, *, public: bool = False, in_schema: bool = True) -> Callable[[F], F]:
+def route[F: Callable[..., Any]](
+    method: str, template: str, *, public: bool = False, in_schema: bool = True
+) -> Callable[[F], F]:
     """Mark a method `(self, request, *path_parameters)` as a handler. The template is the one in the schema.
 
     Args:
@@ -315,7 +314,7 @@ class Cloud:
         self.containers = containers
         self.doubles: list[Double] = []
 
-    def add(self, kind: type[D]) -> D:
+    def add[D: Double](self, kind: type[D]) -> D:
         double = kind(self)
         self.doubles.append(double)
         return double

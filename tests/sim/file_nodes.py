@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 import trio
@@ -323,10 +323,7 @@ class Life(_Server):
         )
 
 
-ServerT = TypeVar("ServerT", bound=_Server)
-
-
-class _Node(Generic[ServerT]):
+class _Node[ServerT: _Server]:
     """A node through its lives; its disk stays."""
 
     def __init__(self, world: World, node_id: NodeId) -> None:

@@ -43,7 +43,7 @@ def verify(public_key: bytes, domain: bytes, message: bytes, signature: bytes) -
     """Ed25519, remembered: the same claim is checked by everyone."""
     try:
         VerifyKey(public_key).verify(domain + message, signature)
-    except (BadSignatureError, ValueError):  # a malformed key is a no, as in mesh.identity
+    except BadSignatureError, ValueError:  # a malformed key is a no, as in mesh.identity
         return False
     return True
 
@@ -160,7 +160,7 @@ class Gossiping:
         try:
             sender, payload = self._openings.open(now, datagram)
             packet = decode_packet(payload)
-        except (ProtocolError, UpgradeNeeded):
+        except ProtocolError, UpgradeNeeded:
             return
         self.swim.receive(now, sender, packet, source=address_of(self._world, self._names[sender]))
         self.perform()

@@ -25,7 +25,7 @@ def fits(new: Any, old: Any) -> bool:
     if isinstance(new, dict) and isinstance(old, dict):
         return set(new["any"]) <= set(old["any"])
     if isinstance(new, list) and isinstance(old, list):
-        return len(new) == len(old) and all(map(fits, new, old))
+        return len(new) == len(old) and all(map(fits, new, old, strict=False))
     return new == old
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
@@ -15,14 +14,11 @@ from daemon.cluster.remote_errors import by_name
 from mesh.errors import FreecloudError
 from mesh.rpc.server import Method
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-
 ASK_S = 5.0
 NODES_AT_ONCE = 16
 
 
-async def ask_ingresses(
+async def ask_ingresses[Request, Response](
     services: Services, method: Method[Request, Response], request_for: Callable[[str], Request]
 ) -> tuple[dict[str, Response], dict[str, str]]:
     """Return the responses, and the reason for each missing one, by node name. Part-time nodes may be off."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -20,8 +19,6 @@ from gossip.record import SharedFolder
 from mesh.errors import ConflictError, RefusedError, UnavailableError
 from scheduler.shares.choice import share_of
 from scheduler.shares.table import read_shares
-
-T = TypeVar("T")
 
 DISK_S, PUBLISH_S, POLL_S = 20.0, 5.0, 0.02
 
@@ -73,7 +70,7 @@ def _require_owner(call: Call) -> None:
         raise RefusedError("cannot change the shares of this node", why=why, hint=hint, code="folder.owner")
 
 
-async def _on_disk(look: Callable[[], T]) -> T:
+async def _on_disk[T](look: Callable[[], T]) -> T:
     with trio.move_on_after(DISK_S):
         return await trio.to_thread.run_sync(look, abandon_on_cancel=True)
     raise UnavailableError(f"the folder's disk did not answer within {DISK_S:g} s")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 import trio
 
@@ -24,9 +23,6 @@ from mesh.rpc.server import Method
 
 MEASURE_S, PRUNE_S, IMAGES_S = 45.0, 300.0, 10.0
 NODES_AT_ONCE = 32
-
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
 
 async def measure(call: Call) -> DiskUsage:
@@ -74,7 +70,7 @@ async def prune(call: Call) -> DiskPruned:
     return pruned
 
 
-async def _ask(
+async def _ask[Request, Response](
     services: Services, node: str, method: Method[Request, Response], request: Request, wait_s: float
 ) -> tuple[list[tuple[str, Response]], list[UnansweredNode]]:
     """Call the named node, or all. Return the answers and the other nodes, both by name."""

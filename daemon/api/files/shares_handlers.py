@@ -162,7 +162,7 @@ async def open_share(call: Call) -> Content:
     now_ms = await call.services.leaders_clock.now_ms()
     try:
         _check_link(call, until_ms, now_ms)
-    except (RefusedError, UnavailableError):  # the link, its bucket or its key may be newer than this node's copies
+    except RefusedError, UnavailableError:  # the link, its bucket or its key may be newer than this node's copies
         await files.indexes.refresh_for_anonymous(bucket)
         _check_link(call, until_ms, now_ms)
     if "ticket" not in call.request.query_params:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 from daemon.api.body import json_of
 from daemon.api.deploy_jobs import JobProgress, caller_of
@@ -18,8 +18,6 @@ from daemon.documents.projects import ProjectLine, ProjectPlan
 from daemon.web.answers import Lines
 from daemon.web.validation import decode_base64, strings_of
 from mesh.errors import UsageError
-
-E = TypeVar("E", bound=Enum)
 
 
 async def deploy_project(call: Call) -> Lines[ProjectLine]:
@@ -60,7 +58,7 @@ def _read(wanted: dict[str, Any]) -> ProjectDeployment:
     )
 
 
-def _choices(wanted: dict[str, Any], name: str, kind: type[E]) -> dict[str, E]:
+def _choices[E: Enum](wanted: dict[str, Any], name: str, kind: type[E]) -> dict[str, E]:
     try:
         return {path: kind(word) for path, word in strings_of(wanted, name).items()}
     except ValueError as error:

@@ -114,7 +114,7 @@ class Leader:
         for entry in entries:
             try:
                 await self._ledger.propose(for_autoscale(entry), deadline=deadline)
-            except (ConflictError, MissingError):
+            except ConflictError, MissingError:
                 continue  # the app has changed, and the next evaluation sees that
             except FreecloudError as error:
                 self._core.events.add("scheduler.refused", f"cannot scale {entry.app}: {error}")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import trio
 
 from daemon.apps.autoscaling.service import CALL_LEADER, Envelope
@@ -12,8 +10,6 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.versioned import Codec, Limits
 from scheduler.autoscaling.signals import AppLoad, Reading
-
-T = TypeVar("T")
 
 AUTOSCALING = Codec(Limits(text_bytes_max=1024))
 
@@ -43,7 +39,9 @@ class StatusReply:
     notes: tuple[str, ...]
 
 
-async def call_leader(peers: Peers, leader: NodeId, request: Report | ReadStatus, reply: type[T], wait_s: float) -> T:
+async def call_leader[T](
+    peers: Peers, leader: NodeId, request: Report | ReadStatus, reply: type[T], wait_s: float
+) -> T:
     """Send a request and return the reply. Raises as `Peers.call`."""
     envelope = Envelope(AUTOSCALING.encode(request))
     response = await peers.call(leader, CALL_LEADER, envelope, deadline=trio.current_time() + wait_s)

@@ -56,7 +56,7 @@ class SourcePaths:
         try:
             tree = ast.parse(f"({_expression(self._sources[file][:end], start)})", mode="eval")
             return self._value(tree.body, file)[:EXPRESSION_CHARACTERS_MAX]
-        except (SyntaxError, ValueError, RecursionError):
+        except SyntaxError, ValueError, RecursionError:
             return UNKNOWN
 
     def _value(self, node: ast.expr, file: str) -> str:

@@ -77,7 +77,7 @@ def _resolved(name: str, kind: str) -> list[str]:
     """Ask the system's resolver."""
     try:
         return [each.to_text() for each in dns.resolver.resolve(f"{name}.", kind, lifetime=REQUEST_S)]
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     except dns.exception.DNSException as error:
         raise UnreachableError(f"cannot resolve {name}", why=type(error).__name__, code="dns.unreachable") from None

@@ -87,7 +87,7 @@ def request(
         raise UnreachableError(f"no answer from {host}", why=why, code="dns.unreachable") from None
     try:
         data = json.loads(received)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         data = None
     reply = Reply(response.status_code, response.headers, data)
     if reply.status == 429:

@@ -29,7 +29,7 @@ def resolve(host: str, port: int = 53) -> list[Server]:
     """Return up to one address of each family, by the system's resolver; none if the host cannot be resolved."""
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     by_family = {family: (str(address[0]), port) for family, _, _, _, address in found}
     return [server for _, server in sorted(by_family.items())]
@@ -51,7 +51,7 @@ def ask(addresses: Sequence[Server], name: str, kind: str) -> list[str] | None:
     for host, port in addresses:
         try:
             response, _ = dns.query.udp_with_fallback(dns.message.make_query(name, kind), host, QUERY_S, port)
-        except (dns.exception.DNSException, OSError, EOFError):
+        except dns.exception.DNSException, OSError, EOFError:
             continue
         if response.rcode() in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
             return records_in(response, name, kind)

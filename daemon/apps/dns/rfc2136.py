@@ -118,7 +118,7 @@ class Rfc2136:
         for host, port in self._addresses:
             try:
                 return dns.query.tcp(message, host, REQUEST_S, port)
-            except (dns.tsig.PeerBadTime, dns.tsig.BadTime):
+            except dns.tsig.PeerBadTime, dns.tsig.BadTime:
                 raise failed(f"the clock of {self._server} differs from this node's by more than 5 minutes") from None
             except (dns.tsig.PeerError, dns.tsig.BadSignature, dns.tsig.BadKey, dns.tsig.BadAlgorithm) as error:
                 raise self._refusal(one_line(str(error)).rstrip(".").lower()) from None

@@ -118,7 +118,7 @@ class Certificates:
         """Return None for a secret that cannot be decrypted here. The leader replaces one that it cannot decrypt."""
         try:
             return self._decrypt(record)
-        except (MissingError, DamagedError):
+        except MissingError, DamagedError:
             return None
 
     def _decrypt(self, record: SecretRecord) -> StoredCertificate:

@@ -256,7 +256,7 @@ class Checkout:
             folder, parent = waiting.pop()
             try:
                 listed = await trio.to_thread.run_sync(empty_submodules, self.work, folder)
-            except (UsageError, OSError, RuntimeError):  # the last one for a loop of links
+            except UsageError, OSError, RuntimeError:  # the last one for a loop of links
                 self.unfetched.append(f"{posixpath.normpath(f'{folder}/.gitmodules')} is not valid")
                 continue
             for path, url in listed.items():

@@ -150,7 +150,7 @@ class _Branch:
                 if await self._is_handled(commit := await checkout.fetch(target)):
                     return
                 prepared = await self._claim_and_prepare(checkout, commit)
-        except (NoQuorumError, OutcomeUnknown):
+        except NoQuorumError, OutcomeUnknown:
             raise
         except FreecloudError as error:
             if commit and (error.stable_code == TOO_LARGE or self._follow().is_deploying):
@@ -193,7 +193,7 @@ class _Branch:
     async def _finish(self, commit: str, rollout: Callable[[], Awaitable[DeployLine]]) -> None:
         try:
             last = await rollout()
-        except (NoQuorumError, OutcomeUnknown):
+        except NoQuorumError, OutcomeUnknown:
             raise
         except FreecloudError as error:
             if error.stable_code != OUTDATED:

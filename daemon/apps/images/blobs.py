@@ -71,7 +71,7 @@ class Blobs:
         marker = None if stored is None else _marker(stored)
         return marker if marker and await self._objects.find(CONTENTS + marker.content) else None
 
-    def chunks(self, marker: Marker) -> AsyncGenerator[bytes, None]:
+    def chunks(self, marker: Marker) -> AsyncGenerator[bytes]:
         """Yield the content of a blob that this node has found."""
         return self._objects.chunks(CONTENTS + marker.content, marker.size_bytes)
 
@@ -142,7 +142,7 @@ def _marker(stored: StoredObject) -> Marker:
     )
 
 
-async def verified(blob: Blob, chunks: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
+async def verified(blob: Blob, chunks: AsyncIterable[bytes]) -> AsyncGenerator[bytes]:
     """Yield a blob's content, but raise FailedError before its last piece if it does not match the size or digest."""
     digest, size, held = hashlib.sha256(), 0, b""
     async for chunk in chunks:

@@ -163,7 +163,7 @@ class LocalImages:
                     await self._pull(host, folder, digest)
                     await trio.to_thread.run_sync(sync_file_system, host.storage)
                     await trio.to_thread.run_sync(write_atomically, self._record(digest), config)
-        except (FreecloudError, OSError):
+        except FreecloudError, OSError:
             async with self._storage:
                 with suppress(FreecloudError, OSError):  # the caller needs the first error; `clean` reports this one
                     await self._delete_unrecorded(host)

@@ -70,7 +70,7 @@ class Reports:
         return ImageProgress(status, tuple(lines))
 
 
-async def prepare(node: ImagePreparer, sender: NodeId, request: PrepareImage) -> AsyncGenerator[ImageProgress, None]:
+async def prepare(node: ImagePreparer, sender: NodeId, request: PrepareImage) -> AsyncGenerator[ImageProgress]:
     """Pull or build, and yield the progress. The work has a task of its own, because a generator cannot hold one."""
     reports = Reports()
 

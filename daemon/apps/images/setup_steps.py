@@ -35,7 +35,7 @@ def local_steps() -> tuple[bool, list[SetupStep]]:
     found = problems()
     try:
         system = platform.freedesktop_os_release()
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         system = {}  # the steps then name the programs, without a command
     return not found, setup_steps(found, system, has_init=bool(find_program(INIT)), is_root=os.geteuid() == 0)
 

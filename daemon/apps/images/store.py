@@ -128,7 +128,7 @@ class ImageStore:
         async with aclosing(self.chunks(digest)) as chunks:
             return await whole(chunks, bytes_max)
 
-    async def chunks(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def chunks(self, digest: str) -> AsyncGenerator[bytes]:
         """Yield a blob's content. Raises MissingError, or FailedError before the last piece if it is damaged."""
         if (marker := await self.blobs.find(check_digest(digest))) is None:
             raise not_stored(digest)
@@ -161,7 +161,7 @@ def not_stored(digest: str) -> MissingError:
 
 async def reported(
     chunks: AsyncIterable[bytes], blob: Blob, action: str, on_progress: Progress
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the chunks, and report the progress at the start and every few seconds."""
     total, done, reported_at = format_size(blob.size_bytes), 0, trio.current_time()
     on_progress(f"{action} ({total})")
@@ -183,7 +183,7 @@ async def whole(chunks: AsyncIterable[bytes], bytes_max: int) -> bytes:
     return bytes(content)
 
 
-async def _file(folder: Path, name: str) -> AsyncGenerator[bytes, None]:
+async def _file(folder: Path, name: str) -> AsyncGenerator[bytes]:
     """Yield the content of a regular file. A sandboxed tool wrote it and its folder, so neither may be a link."""
     try:
         parent = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)

@@ -46,7 +46,7 @@ def _glibc() -> str:
     """Return the version of the GNU C library; "" on a system with another one."""
     try:
         return (os.confstr("CS_GNU_LIBC_VERSION") or "").partition(" ")[2]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

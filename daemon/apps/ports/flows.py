@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 
 BRIEF_IDLE_S, LASTING_IDLE_S = 30.0, 180.0
 LASTING_SHARE = 0.75
@@ -28,10 +27,7 @@ class Flow:
         self.is_answered = self.is_lasting = False
 
 
-F = TypeVar("F", bound=Flow)
-
-
-class FlowTable(Generic[F]):
+class FlowTable[F: Flow]:
     """Decides when flows end. The caller closes those that a method returns."""
 
     def __init__(self, lasting_per_source: int) -> None:

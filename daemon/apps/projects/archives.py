@@ -95,6 +95,6 @@ async def part_of(
             yield pieces
 
 
-async def _pieces(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
+async def _pieces(file: IO[bytes]) -> AsyncGenerator[bytes]:
     while piece := await trio.to_thread.run_sync(file.read, PIECE_BYTES):
         yield piece

@@ -10,7 +10,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -23,7 +23,6 @@ from mesh.errors import ConflictError, FreecloudError
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
 
-T = TypeVar("T")
 
 RENEW_S, HOLD_S, TAKE_OVER_S = 10.0, 35.0, 45.0
 WAIT_S = 900.0
@@ -41,7 +40,7 @@ class ProjectLock:
         self._name = LOCK_PREFIX + project
         self._token = secrets.token_hex(16).encode()
 
-    async def run(self, work: Callable[[], Awaitable[T]], on_wait: Callable[[], Awaitable[None]]) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]], on_wait: Callable[[], Awaitable[None]]) -> T:
         """Do the work while holding the lease. `on_wait` is called regularly while another client has it.
 
         Raises:

@@ -37,7 +37,7 @@ def _is_link(path: Path) -> bool | None:
     """Return None if that is unknown. A path that is too long to examine can still be reached through a link."""
     try:
         return stat.S_ISLNK(path.lstat().st_mode)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError:
         return None

@@ -43,7 +43,7 @@ class FolderSource:
             return PathKind.OUTSIDE
         try:
             mode = real.stat().st_mode
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return PathKind.MISSING
         if not stat.S_ISDIR(mode):
             return PathKind.FILE if stat.S_ISREG(mode) else PathKind.SPECIAL

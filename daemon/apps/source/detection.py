@@ -112,7 +112,7 @@ def source_paths(source: Path, project: Path) -> list[str]:
     """List the files that a deploy would upload from a folder; none for an archive, or if they cannot be listed."""
     try:
         return _paths(source, project) if source.is_dir() else []
-    except (UsageError, OSError):
+    except UsageError, OSError:
         return []  # packing the source reports the problem
 
 

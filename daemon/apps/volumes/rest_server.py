@@ -69,7 +69,7 @@ _LISTING = (b"content-type", b"application/vnd.x.restic.rest.v2")
 
 CheckWrite = Callable[[], Awaitable[None]]
 Emit = Callable[[bytes], Awaitable[None]]
-Listing = AsyncGenerator[list[tuple[str, int]], None]
+Listing = AsyncGenerator[list[tuple[str, int]]]
 """Pages of file names and sizes."""
 
 

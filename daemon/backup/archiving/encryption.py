@@ -139,7 +139,7 @@ class Decryptor:
                     content = decompressor.decompress(content)
                 elif plain[:1] != PLAIN:
                     raise altered
-            except (CryptoError, zstandard.ZstdError):
+            except CryptoError, zstandard.ZstdError:
                 raise altered from None
             if tag == FINAL and self._source.read(1):
                 raise damaged(f"it has extra data after byte {self.size_bytes}")

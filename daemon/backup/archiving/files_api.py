@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from daemon.client import Client, segment
 from mesh.errors import FreecloudError, Kind, OutcomeUnknown, UnavailableError, rebuild
@@ -18,8 +18,6 @@ DIGEST_BYTES = 16
 PAUSES_S = (0.5, 2.0, 5.0)
 """Between the attempts of a request. With the daemon's own waits, they outlast an election."""
 
-T = TypeVar("T")
-
 
 def versions_path(bucket: str) -> str:
     return f"/v1/backup/files/{segment(bucket)}"
@@ -29,7 +27,7 @@ def is_transient(error: FreecloudError) -> bool:
     return error.kind is Kind.UNAVAILABLE or error.stable_code == OutcomeUnknown.code
 
 
-def with_retries(request: Callable[[], T]) -> T:
+def with_retries[T](request: Callable[[], T]) -> T:
     """Run an idempotent request, and repeat it while the mesh is briefly unavailable."""
     for pause_s in PAUSES_S:
         try:

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 from dataclasses import asdict, field, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from mesh.dataclass import dataclass
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +93,7 @@ def decode(content: bytes) -> Record:
     return _built(Record, found)
 
 
-def _built(kind: type[T], values: dict[str, Any]) -> T:
+def _built[T](kind: type[T], values: dict[str, Any]) -> T:
     """Ignore the fields that a newer version has added."""
     known = {each.name for each in fields(kind)}  # type: ignore[arg-type]
     return kind(**{name: value for name, value in values.items() if name in known})

@@ -213,6 +213,6 @@ def _read(home: Home) -> dict[IpAddress, Interface]:
     try:
         content = json.loads((home.root / INTERFACES_FILE).read_bytes())
         interfaces = [Interface(str(name), ipaddress.ip_interface(address)) for address, name in content.items()]
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         return {}
     return {each.address.ip: each for each in interfaces}

@@ -54,7 +54,7 @@ async def save_database(services: AppComponents, project: str, name: str, say: S
             return piece
         raise DeadlineError(f"pg_dump wrote nothing for {STALL_S:g} s", why="a session may hold a lock on a table")
 
-    async def packed() -> AsyncGenerator[bytes, None]:
+    async def packed() -> AsyncGenerator[bytes]:
         compressor = zstandard.ZstdCompressor(level=1, write_checksum=True).compressobj()
         while piece := await take():
             progress.done_bytes += len(piece)

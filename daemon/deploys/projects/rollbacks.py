@@ -83,7 +83,7 @@ class _Rollback:
             later = {app: [name for name, each in target.apps.items() if app in each.after] for app in running}
             await each_after(later, self._stop)
             present = await self._save(present, plan)
-        except (FreecloudError, BaseExceptionGroup):  # nothing has changed yet
+        except FreecloudError, BaseExceptionGroup:  # nothing has changed yet
             for app in running:
                 await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
             raise

@@ -208,7 +208,7 @@ def _ingress_title(page: Page) -> str:
     """Return the title of an error that the ingress itself reported, or ""."""
     try:
         problem = json.loads(page.body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     is_own = isinstance(problem, dict) and str(problem.get("code")).startswith("ingress.")
     return _quoted(str(problem.get("title"))) if is_own else ""

@@ -37,7 +37,7 @@ async def with_volumes_of_bundle(services: AppComponents, draft: Draft, bundle: 
     while True:  # each round reads at least one more file, and the search asks for a bounded number
         try:
             paths, contents = await services.bundles.skim(bundle, _Choice(texts, needed).bytes_of)
-        except (ExhaustedError, UsageError):
+        except ExhaustedError, UsageError:
             return draft  # `Scheduler.deploy` reads the archive again, and refuses it for the same reason
         texts |= {path: content.decode(errors="replace") for path, content in contents.items()}
         try:

@@ -10,13 +10,10 @@ import base64
 import binascii
 import re
 from hashlib import blake2b
-from typing import TypeVar
 
 from daemon.edge.hosted import IDENTITY, MEMBERS, STANDALONE
 from mesh.errors import ProtocolError, UpgradeNeeded, UsageError
 from mesh.versioned import Codec
-
-T = TypeVar("T")
 
 PREFIXES = {IDENTITY: "fci_", MEMBERS: "fcm_", STANDALONE: "fcs_"}
 HINTS = {
@@ -32,7 +29,7 @@ def wrap(name: str, encoded: bytes) -> str:
     return PREFIXES[name] + base64.urlsafe_b64encode(encoded + _checksum(encoded)).decode().rstrip("=")
 
 
-def unwrap(name: str, value: str, codec: Codec, kind: type[T]) -> T:
+def unwrap[T](name: str, value: str, codec: Codec, kind: type[T]) -> T:
     """Decode the value of a variable.
 
     Raises:
@@ -54,7 +51,7 @@ def unwrap(name: str, value: str, codec: Codec, kind: type[T]) -> T:
     text = text.removeprefix(PREFIXES[name])
     try:
         stored = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         stored = b""
     encoded = stored[:-CHECKSUM_BYTES]
     if _checksum(encoded) != stored[len(encoded) :]:

@@ -76,7 +76,7 @@ class TrafficCounter:
                     total_bytes = max(0, min(sent.total_bytes, BYTES_MAX))
                     count = CountTraffic(node_id, link.hello.boot_nonce, total_bytes, sent.is_whole)
                     await self._ledger.propose(for_traffic(count), deadline=deadline_in(PROPOSE_S))
-                except (FreecloudError, LinkClosedError):
+                except FreecloudError, LinkClosedError:
                     await trio.sleep(RETRY_S)  # the next total includes this one, and `nodes show` gives its age
                 else:
                     request = AwaitTraffic(total_bytes + step_bytes)

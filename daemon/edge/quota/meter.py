@@ -56,7 +56,7 @@ def interface_bytes(table: Path = INTERFACES) -> int | None:
     try:
         rows = [line.partition(":") for line in table.read_text().splitlines()[2:]]
         sent = [int(counters.split()[8]) for name, _, counters in rows if name.strip() != "lo"]
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None  # the node counts its own sends instead, and reports that the count is partial
     return sum(sent) if sent else None
 

@@ -171,7 +171,7 @@ class BuildCollector:
         async with aclosing(self._fetch(name)) as pieces, aclosing(cut(pieces, PART_BYTES + SEAL_BYTES)) as parts:
             await self._writer.upload(name, app, parts)
 
-    async def _fetch(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def _fetch(self, name: str) -> AsyncGenerator[bytes]:
         peers, received, total = self._core.peers, 0, 0
         async with peers.stream(self._node_id, FETCH_BUILD, FetchBuild(name), deadline=deadline_in(FETCH_S)) as pieces:
             async for piece in pieces:

@@ -50,7 +50,7 @@ class Downloads:
         finally:
             await self._stop()
 
-    async def read(self, names: Sequence[bytes]) -> AsyncGenerator[bytes | None, None]:
+    async def read(self, names: Sequence[bytes]) -> AsyncGenerator[bytes | None]:
         """Yield each object, or None if it is missing. The caller must close the generator.
 
         Raises:

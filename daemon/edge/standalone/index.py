@@ -118,7 +118,7 @@ def open_part(sealed: bytes | None, name: bytes, me: Identity) -> bytes:
         raise _refused(what, "it is for another node") from None
 
 
-async def cut(pieces: AsyncIterable[bytes], size_bytes: int) -> AsyncGenerator[bytes, None]:
+async def cut(pieces: AsyncIterable[bytes], size_bytes: int) -> AsyncGenerator[bytes]:
     """Regroup a stream into pieces of one size. Only the last may be shorter."""
     rest = bytearray()
     async for piece in pieces:

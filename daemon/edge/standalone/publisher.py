@@ -192,7 +192,7 @@ class Publisher:
                 problems.append(f"cannot save an app's source: {describe(error)}")
         return problems[0] if problems else ""
 
-    async def _sealed_source(self, bundle: str) -> AsyncGenerator[bytes, None]:
+    async def _sealed_source(self, bundle: str) -> AsyncGenerator[bytes]:
         source = self._bundles.read(bundle, deadline=deadline_in(SOURCE_S))
         async with aclosing(source) as pieces, aclosing(cut(pieces, PART_BYTES)) as parts:
             async for part in parts:

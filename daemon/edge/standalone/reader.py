@@ -146,7 +146,7 @@ class BucketReader:
             apps = ", ".join(sorted({plan.app for plan in orders.replicas})) or "none"
             self._log(f"following the orders in the bucket; its apps: {apps}")
 
-    async def _content(self, saved: SavedObject) -> AsyncGenerator[bytes, None]:
+    async def _content(self, saved: SavedObject) -> AsyncGenerator[bytes]:
         names = names_in(saved)
         async with aclosing(self._downloads.read(names)) as objects:
             for name in names:

@@ -94,6 +94,6 @@ def login_in(credential: Credential) -> RemoteLogin:
     try:
         found = json.loads(credential.token)
         return RemoteLogin(found["kind"], dict(found["settings"]), found["prefix"], dict(found["credential"]))
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         what, why = f"cannot read vault entry {credential.provider}", "it holds no credential of a remote"
         raise DamagedError(what, why=why, code="vault.damaged") from None

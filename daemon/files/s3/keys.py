@@ -154,7 +154,7 @@ class KeyLookup:
             before = known.get(record.name)
             try:
                 key = before[1] if before and before[0] is record else _access_key(self._store.read(record))
-            except (MissingError, DamagedError):
+            except MissingError, DamagedError:
                 continue  # one unreadable key must not lock out the others; listing the keys reports it
             self._by_id[key.access_key_id] = record, key
 

@@ -188,7 +188,7 @@ class LogTailer:
                     position = _Position(*map(int, numbers))
                     log.files[key] = _File(int(size), int(lines), position, position)
             self._logs, self._is_started = logs, bool(saved["is_started"])
-        except (OSError, ValueError, TypeError, KeyError, AttributeError):
+        except OSError, ValueError, TypeError, KeyError, AttributeError:
             return
 
     def _save(self) -> None:

@@ -6,13 +6,11 @@ import random
 from collections import deque
 from collections.abc import Iterable
 from math import inf
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from daemon.monitoring.export.accounts import Progress
 from daemon.monitoring.export.sinks.base import Delivery
 from mesh.backoff import Backoff
-
-T = TypeVar("T")
 
 ITEMS_MAX = 10_000
 BYTES_MAX = 4 << 20
@@ -29,7 +27,7 @@ PROBE_S = 300.0
 """The time between attempts while the address or the credentials are wrong."""
 
 
-class _Entry(NamedTuple, Generic[T]):
+class _Entry[T](NamedTuple):
     item: T
     size: int
     queued_at: float
@@ -44,7 +42,7 @@ def outcome(delivery: Delivery, count: int) -> tuple[int, int, list[int]]:
     return count - len(retry) - rejected, rejected, retry
 
 
-class SendQueue(Generic[T]):
+class SendQueue[T]:
     """A bounded queue of telemetry items that drops the oldest when full.
 
     At most one batch is in flight, and it counts against the bounds.

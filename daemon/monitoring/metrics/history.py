@@ -152,7 +152,7 @@ def _open(path: Path, flag: int) -> BinaryIO:
 def _files(folder: Path) -> list[tuple[int, Path]]:
     try:
         return [(int(found[1]), path) for path in folder.iterdir() if (found := FILE_NAME.fullmatch(path.name))]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 
@@ -162,7 +162,7 @@ def _read_file(path: Path) -> Iterator[Row]:
         while line := file.readline(FILE_BYTES_MAX):
             try:
                 parsed = json.loads(line, parse_int=float)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 parsed = None
             if not line.startswith(b"["):
                 columns = _columns_after(parsed, columns)

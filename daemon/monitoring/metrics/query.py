@@ -5,15 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from math import ceil
-from typing import TypeVar, get_args
+from typing import get_args
 
 from daemon.documents.metrics import MetricName
 from daemon.monitoring.metrics.history import KEPT_S, ROW_S, SUMMARY_ROW_S
 from daemon.monitoring.metrics.messages import STEPS_MAX
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
-
-T = TypeVar("T", bound=str)
 
 NAMES: tuple[MetricName, ...] = get_args(MetricName)
 LABELS = ("node", "app", "replica", "code")
@@ -70,7 +68,7 @@ def time_axis(since_s: int, now_s: float) -> tuple[int, int, int]:
     return (int((now_s - SETTLE_S) // step_s) - steps + 1) * step_s, step_s, steps
 
 
-def _choices(what: str, text: str, known: Sequence[T]) -> tuple[T, ...]:
+def _choices[T: str](what: str, text: str, known: Sequence[T]) -> tuple[T, ...]:
     given = [word.strip() for word in text.split(",")] if text else []
     for word in given:
         if word not in known:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 import apsw
 import trio
@@ -41,8 +40,6 @@ _OLDEST_MARKS = """WITH RECURSIVE marked (shard) AS (
         SELECT min(shard) FROM shard_marks UNION ALL
         SELECT (SELECT min(shard) FROM shard_marks WHERE shard > marked.shard) FROM marked WHERE shard IS NOT NULL)
     SELECT shard, (SELECT min(entry) FROM shard_marks WHERE shard = marked.shard) FROM marked WHERE shard IS NOT NULL"""
-
-ResponseT = TypeVar("ResponseT")
 
 
 class Cluster:
@@ -98,7 +95,7 @@ class Cluster:
             )
         return nodes
 
-    async def ask(self, holder: str, request: object, expected: type[ResponseT]) -> ResponseT | str:
+    async def ask[ResponseT](self, holder: str, request: object, expected: type[ResponseT]) -> ResponseT | str:
         """Return a holder's response, or the reason why there is none."""
         try:
             response = await self._calls.ask(holder, request, trio.current_time() + ASK_S)
@@ -106,7 +103,7 @@ class Cluster:
             return str(error)
         return response if isinstance(response, expected) else f"unexpected response {type(response).__name__}"
 
-    async def ask_all(
+    async def ask_all[ResponseT](
         self, facts: Facts, holders: Iterable[str], request: object, expected: type[ResponseT]
     ) -> dict[str, ResponseT | str]:
         """Ask these holders in parallel, as `ask` does. Nodes that are known to be down are not waited for."""

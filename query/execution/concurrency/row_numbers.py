@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from typing import TypeVar, cast
-
-S = TypeVar("S")
+from typing import cast
 
 PAGE = 4096
 """Consecutive row ids per bitmap page."""
@@ -34,7 +32,7 @@ class RowNumbers(AbstractSet[int]):
         return cls({place: bytes(page) for place, page in pages.items()})
 
     @classmethod
-    def _from_iterable(cls, it: Iterable[S]) -> AbstractSet[S]:
+    def _from_iterable[S](cls, it: Iterable[S]) -> AbstractSet[S]:
         return frozenset(it)  # `&` and similar operators return a plain set
 
     def __contains__(self, number: object) -> bool:
@@ -50,7 +48,7 @@ class RowNumbers(AbstractSet[int]):
     def __len__(self) -> int:
         return sum(int.from_bytes(page, "little").bit_count() for page in self.pages.values())
 
-    def __or__(self, other: AbstractSet[S]) -> AbstractSet[int | S]:
+    def __or__[S](self, other: AbstractSet[S]) -> AbstractSet[int | S]:
         """Return the union as a bitmap: expanding a million ids to add one would block other sessions."""
         more = other if isinstance(other, RowNumbers) else RowNumbers.of(cast("AbstractSet[int]", other))
         pages = dict(self.pages)

@@ -117,7 +117,7 @@ class FastPathTransaction(Transaction):
             found = tools.short_reads.rows(read, inputs, own, moment if read.written.functions else None, seen)
             is_known = found is not None and (is_last or tools.short_reads.knows_catalog(read))
             rows = change.rows(found, tools.overlay.new_row) if found is not None and is_known else None
-        except (SqlError, NoValueLeft):
+        except SqlError, NoValueLeft:
             rows = None
         if rows is None or (change.sharded is not None and not self._admit_sharded(change, rows, seen)):
             self._again(tools.overlay.version)
@@ -159,7 +159,7 @@ class FastPathTransaction(Transaction):
         assert change.sharded is not None, "the write involves shards"
         try:
             referenced = change.sharded.check(self.tools.short_reads.lookups(), rows)
-        except (SqlError, apsw.Error):  # the general path will meet the same error
+        except SqlError, apsw.Error:  # the general path will meet the same error
             return False
         if referenced is None:
             return False

@@ -125,7 +125,7 @@ class ShortReads:
             try:
                 steps = connection.sqlite.execute(f"EXPLAIN {written.text}", (None,) * written.inputs)
                 known = all(map(_is_short, steps))
-            except (apsw.SQLError, UnicodeDecodeError):
+            except apsw.SQLError, UnicodeDecodeError:
                 known = False  # it uses a session's private tables, or a blob constant that is not UTF-8
             self._note(written.text, is_short=known)
         return known

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
 from query.backend import Notice
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
     from query.bind.variables import VariableBinder
     from query.shards.pushdown.statements import ShardPlan
 
-T = TypeVar("T")
 
 LOCKING = "pg_lock_row"
 """The SQLite name of the function that locks a row."""
@@ -270,7 +269,7 @@ def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: PlanEnvir
     return replace(plan, notices=notices) if notices else plan
 
 
-async def understand(text: str, job: Callable[[], T], runner: Runner) -> T:
+async def understand[T](text: str, job: Callable[[], T], runner: Runner) -> T:
     """Run a parsing or planning job on the event loop, or in a thread if the text is long or the job proves slow."""
     if len(text) <= SHORT_TEXT:
         with suppress(CpuBudgetExceeded):

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
-from typing import ParamSpec, TypeVar
+from typing import ParamSpec
 
 from query.errors import SqlError
 
 P = ParamSpec("P")
-T = TypeVar("T")
 
 CALLS_MAX = 200_000
 """Per statement, including those of the functions that it calls."""
@@ -38,7 +37,7 @@ class Replay:
         self._made: list[tuple[Hashable, bool]] = []
         self._spare: dict[Hashable, deque[bool]] = {}
 
-    def restartable(self, job: Callable[P, T]) -> Callable[P, T]:
+    def restartable[T](self, job: Callable[P, T]) -> Callable[P, T]:
         """Wrap a statement's work so that running it again does not take or release the same advisory locks twice."""
         mark = self.position
 
@@ -48,7 +47,7 @@ class Replay:
 
         return run
 
-    async def run(self, attempt: Callable[[], Awaitable[T]], again: Callable[[], object] | None) -> T:
+    async def run[T](self, attempt: Callable[[], Awaitable[T]], again: Callable[[], object] | None) -> T:
         """Run a statement's work, restarting it after each wait for an advisory lock. `again` undoes its writes."""
         mark, before = self.position, self.can_restart
         while True:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import apsw
 
 from query.context import interrupts
 from query.errors import SqlError, too_deep, unsupported
 from query.limits import Limit
-
-T = TypeVar("T")
 
 REFUSALS = (
     ("argument of ntile", "22014", "argument of ntile must be greater than zero"),
@@ -28,7 +25,7 @@ TOO_DEEP = ("Expression tree is too large", "parser stack overflow", "too many t
 TOO_MANY_PARAMETERS = ("variable number must be between", "too many SQL variables")
 
 
-def translated(job: Callable[[], T]) -> T:
+def translated[T](job: Callable[[], T]) -> T:
     """Run a job and return its result, converting SQLite's errors to `SqlError`.
 
     Raises:

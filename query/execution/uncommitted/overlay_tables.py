@@ -104,7 +104,7 @@ class OverlayTables:
         """Store a batch of new rows under these provisional ids, all or none, without a safe point."""
         live = [f"c{column.number}" for column in table.columns if not column.dropped]
         into = f"x{table.oid} (_stamp, _gone, _made, _id, {', '.join(live)})"
-        given = list(map(add, zip(numbers), rows))
+        given = list(map(add, zip(numbers), rows, strict=False))
         with interrupts.held(), self._sqlite:
             for each in multi_row(f"INSERT INTO {into} VALUES (0, 0, ?1, ?{', ?' * len(live)})", given, version):
                 self._writes.run_all(*each)

@@ -194,7 +194,7 @@ class Cascades:
 def action_inputs(catalog: Catalog, left: RemovedKey) -> Row:
     """Return the new key values, which a referential action takes as parameters after the row id."""
     key = left.referred.key
-    return tuple(map(as_input, named(catalog.table(key.target), key.target_columns), left.now or ()))
+    return tuple(map(as_input, named(catalog.table(key.target), key.target_columns), left.now or (), strict=False))
 
 
 def planned_action(catalog: Catalog, left: RemovedKey, settings: Settings) -> EmittedChange:

@@ -39,4 +39,4 @@ def failing_row(table: Table, values: Sequence[Value]) -> str:
 def shown_key(columns: Sequence[Column], values: Sequence[Value]) -> str:
     """Format a key as `(a, b)=(1, 2)`."""
     names = ", ".join(column.name for column in columns)
-    return f"({names})=({', '.join(map(shown_value, columns, values))})"
+    return f"({names})=({', '.join(map(shown_value, columns, values, strict=False))})"

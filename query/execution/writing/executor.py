@@ -178,7 +178,7 @@ class WriteExecutor:
         for each in changes:
             if each.written.kind != "delete":
                 self.rules.check_unique(each.table, each.outcome.rows, touched_by(each.written), each.written.conflict)
-        return list(map(self._for_locking, changes, before))
+        return list(map(self._for_locking, changes, before, strict=False))
 
     def cascades(self) -> Cascades:
         return Cascades(self._connection, self._catalog, self._changing, self.rules, self._write)

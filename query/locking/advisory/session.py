@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 from trio.lowlevel import in_trio_run
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from query.execution.resources import SessionResources
     from query.execution.transaction import Transaction
 
-T = TypeVar("T")
 
 SESSION_LOCKS_MAX = 10_000
 """Different locks of one session."""
@@ -58,7 +57,7 @@ SESSION, TRANSACTION, UNLOCK, UNLOCK_ALL = "session", "transaction", "unlock", "
 """Kinds of calls, for `Replay`."""
 
 
-def on_the_loop(act: Callable[[], Awaitable[T]]) -> T:
+def on_the_loop[T](act: Callable[[], Awaitable[T]]) -> T:
     """Run a coroutine for a SQL function. A statement that runs on the event loop restarts in a thread first."""
     if in_trio_run():
         raise NeedsThread("it calls the lock manager")

@@ -118,7 +118,7 @@ def _likely_locks(
         state.require(transaction, prepared.plan.privileges)
         transaction.check_plan(is_strict=True)
         return state.tools.runner.run_now(partial(_run, prepared.plan, inputs, transaction))
-    except (SqlError, NoValueLeft, apsw.Error):  # the real run decides
+    except SqlError, NoValueLeft, apsw.Error:  # the real run decides
         transaction.give_back()
         return ()
     finally:

@@ -146,7 +146,7 @@ class CallingStatement:
             try:
                 if (found := await self._attempt(inputs)) is not None:
                     break
-            except (StalePlan, SnapshotTooOld):
+            except StalePlan, SnapshotTooOld:
                 self._count_conflict()
                 self._state.stored_catalog()
             except RowLockConflict as error:

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import trio
 from outcome import Outcome, acapture
@@ -43,7 +43,6 @@ from query.types import TEXT, UNKNOWN, Value
 if TYPE_CHECKING:
     from query.session.session import SqlSession
 
-T = TypeVar("T")
 
 DEPTH_MAX = 500
 """The maximum nesting depth of functions, triggers and DO blocks."""
@@ -232,7 +231,7 @@ class RoutineHost:
         with self._nested():
             return (await self.state.tools.runner.run(job))[0][0]
 
-    async def understand(self, text: str, job: Callable[[], T]) -> T:
+    async def understand[T](self, text: str, job: Callable[[], T]) -> T:
         return job() if self._inline_depth else await understand(text, job, self.state.tools.runner)
 
     async def _plan(self, text: str, variables: Variables) -> tuple[Plan, Sequence[Value]]:
@@ -362,7 +361,7 @@ class RoutineHost:
             self._hidden = before
 
 
-def _complete(coroutine: Coroutine[Any, Any, T]) -> T:
+def _complete[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion without an event loop, and return its result. It must never suspend."""
     try:
         coroutine.send(None)
@@ -373,7 +372,7 @@ def _complete(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("an inline call has awaited something other than its host")
 
 
-async def _on_new_stack(run: Callable[[], Awaitable[T]]) -> T:
+async def _on_new_stack[T](run: Callable[[], Awaitable[T]]) -> T:
     """Await `run` in a new task with a fresh stack, so that recursive SQL functions avoid Python's recursion limit."""
     outcomes: list[Outcome[T]] = []
 

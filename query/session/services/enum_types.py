@@ -73,7 +73,7 @@ def with_labels(detail: str, settings: Settings) -> str:
             return found[0]
         try:
             return codec_of(int(found[1])).write_text(bytes.fromhex(found[2]), -1, settings)
-        except (SqlError, ValueError, TypeError):  # its type was rolled back, or it is text that looks like a mark
+        except SqlError, ValueError, TypeError:  # its type was rolled back, or it is text that looks like a mark
             return "?"
 
     return _MARKED.sub(label, detail) if ENUM_MARK in detail else detail

@@ -324,7 +324,7 @@ class CommittedRows:
     def _keys(self, columns: tuple[int, ...], keys: Iterable[Key]) -> Iterable[Key]:
         if not any(map(self._has_key_form, columns)):
             return keys
-        return (tuple(map(self._key_form, columns, key)) for key in keys)
+        return (tuple(map(self._key_form, columns, key, strict=False)) for key in keys)
 
     def _conditions(self, columns: tuple[int, ...], keys: Sequence[Key]) -> list[Condition]:
         return [

@@ -48,7 +48,7 @@ def _combined(commits: Sequence[ShardedCommit], catalog: Catalog) -> ShardedComm
         return None  # a row must not find its parent in a later commit
     try:
         rows = msgpack.packb([row for each in commits for row in msgpack.unpackb(each.tables[0].inserted)])
-    except (ValueError, TypeError):  # the malformed one is refused when it is applied alone
+    except ValueError, TypeError:  # the malformed one is refused when it is applied alone
         return None
     tables = (TableChanges(changes.table, changes.definition, changes.columns, rows),)
     return ShardedCommit((), tables, first.reads, b"", (), (), first.reliance, min([each.since for each in commits]))

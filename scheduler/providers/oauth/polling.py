@@ -59,7 +59,7 @@ class DeviceLogin:
             pause(self._interval_s)
             try:
                 reply = server.post("/token", action, form)
-            except (OutcomeUnknown, UnavailableError):
+            except OutcomeUnknown, UnavailableError:
                 failures += 1
                 if failures == FAILURES_MAX:
                     raise

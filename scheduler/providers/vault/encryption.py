@@ -140,7 +140,7 @@ def decrypt_entry(header: Header, keys: PrivateKeys, entry: EncryptedEntry) -> b
         slot_key = derive(crypto_scalarmult(keys.decryption_key, ephemeral), b"slot", ephemeral + keys.public_key)
         data_key = AESGCM(slot_key).decrypt(NONCE, wrapped, None)
         return AESGCM(data_key).decrypt(NONCE, entry.ciphertext, _additional_data(header, entry)).rstrip(b" ")
-    except (InvalidTag, CryptoError):
+    except InvalidTag, CryptoError:
         raise damaged_entry(name, "it cannot be decrypted") from None
 
 

@@ -19,7 +19,7 @@ def decode_credential(plaintext: bytes, name: str) -> Credential:
     """Parse the plaintext of the entry `name`. Missing fields get their defaults, and unknown ones are ignored."""
     try:
         credential: Credential = _typed(json.loads(plaintext), Credential)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise damaged_entry(name, "its content is not a credential") from None
     if credential.provider != name:
         raise damaged_entry(name, "it holds the credential of another provider")

@@ -10,7 +10,6 @@ from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from bench.processes import processes, tree
 from cli.backup.passphrase import VARIABLE as PASSPHRASE_VARIABLE
@@ -26,8 +25,6 @@ from tests.e2e.reference import compose_project
 from tests.e2e.reference.commands import COMMAND_S, run
 from tests.e2e.reference.programs import ENTRIES, PROGRAMS, Program, install, install_entry
 from tests.tools.package_cache import PackageCache, package_cache
-
-M = TypeVar("M", bound="ReferenceMesh")
 
 NODES = 3
 ANSWER_S = 600.0
@@ -283,7 +280,7 @@ def reference_mesh(
 
 
 @contextmanager
-def installed_mesh(
+def installed_mesh[M: "ReferenceMesh"](
     new: Callable[..., M], folder: Path, ca: Pebble, only: Sequence[str], nodes: int, environment: Mapping[str, str]
 ) -> Iterator[M]:
     """Do the work of `reference_mesh`, for the kind of mesh that `new` returns."""

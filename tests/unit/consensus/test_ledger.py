@@ -184,7 +184,7 @@ async def _promote(ledger: Ledger, voters: frozenset[NodeId]) -> None:
     while True:
         try:
             await ledger.change_membership(voters, frozenset(), deadline=soon())
-        except (RefusedError, ConflictError):
+        except RefusedError, ConflictError:
             await ledger.read_barrier(deadline=soon())  # a round of heartbeats
         else:
             return

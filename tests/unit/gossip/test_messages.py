@@ -40,7 +40,7 @@ def test_a_changed_byte_gives_a_packet_or_an_error_of_the_tree(index: int, value
     damaged[index] = value
     try:
         decode_packet(bytes(damaged))
-    except (ProtocolError, UpgradeNeeded):
+    except ProtocolError, UpgradeNeeded:
         return
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from typing import TypeVar
 
 import pytest
 
@@ -36,7 +35,6 @@ from mesh.names import NodeId
 from tests.unit.gossip.network import id_of, public_key, sign_as, verify
 from tests.unit.gossip.statements import a_claim, a_death, a_suspect
 
-BodyT = TypeVar("BodyT")
 START = first_incarnation(1)
 
 
@@ -79,14 +77,14 @@ class Dialogue:
         self.sent += [(send.to, decode_packet(send.payload)) for send in self.output.sends]
         self.events += self.output.events
 
-    def sent_of(self, kind: type[BodyT], to: str | None = None) -> list[tuple[NodeId, BodyT]]:
+    def sent_of[BodyT](self, kind: type[BodyT], to: str | None = None) -> list[tuple[NodeId, BodyT]]:
         return [
             (target, packet.body)
             for target, packet in self.sent
             if isinstance(packet.body, kind) and (to is None or target == id_of(to))
         ]
 
-    def told_of(self, kind: type[BodyT]) -> list[BodyT]:
+    def told_of[BodyT](self, kind: type[BodyT]) -> list[BodyT]:
         return [update for _, packet in self.sent for update in packet.updates if isinstance(update, kind)]
 
     def await_ping(self) -> tuple[NodeId, int]:

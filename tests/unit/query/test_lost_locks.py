@@ -143,7 +143,7 @@ async def test_of_two_that_exclude_each_other_never_both_commit(
     for seed in range(30):
         rng = random.Random(seed)
         await do(sessions[0], DELETE, "DELETE FROM u", "INSERT INTO t VALUES (1, 0)")
-        clients = list(map(Client, rng.sample(sessions, 2), rivals))
+        clients = list(map(Client, rng.sample(sessions, 2), rivals, strict=False))
         faults = {seed % 10, rng.randrange(20)} if seed % 10 else set()
         await interleave(nodes, clients, rng, faults)
         assert sum(each.has_committed for each in clients) in ((0, 1) if faults else (1,)), f"seed {seed}"

@@ -144,7 +144,7 @@ def test_ten_thousand_flipped_bits_never_give_a_wrong_byte_nor_hide_a_neighbour(
             for name in NAMES:
                 try:
                     assert store.get(name) == CHUNKS[name]
-                except (DamagedError, MissingError):
+                except DamagedError, MissingError:
                     assert name in hit
         for name in NAMES:
             store.put(name, CHUNKS[name])

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from mesh.dataclass import dataclass
-
-Item_contra = TypeVar("Item_contra", contravariant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,13 +32,13 @@ class Delivery:
     error: str = ""  # one line for the user, without secrets
 
 
-class Sink(Protocol[Item_contra]):
+class Sink[Item](Protocol):
     """Sends batches of one kind of telemetry, such as log lines, to one external service, on a thread of its own."""
 
     items_max: int
     """The size of the largest batch."""
 
-    def send(self, batch: Sequence[Item_contra]) -> Delivery:
+    def send(self, batch: Sequence[Item]) -> Delivery:
         """Make one attempt, within a time limit. A failure of the network or the destination is a result."""
 
     def close(self) -> None: ...

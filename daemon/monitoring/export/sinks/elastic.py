@@ -146,7 +146,7 @@ def results_of(reply: Reply) -> list[tuple[int, str]]:
             error = result.get("error") or ""
             parts = [error.get("type"), error.get("reason")] if isinstance(error, dict) else [error]
             results.append((result["status"], ": ".join(str(part) for part in parts if part)))
-    except (TypeError, KeyError, ValueError, AttributeError):
+    except TypeError, KeyError, ValueError, AttributeError:
         return []
     return results
 

@@ -62,7 +62,7 @@ class Reply:
         """Parse the body. Return None if it is not JSON."""
         try:
             return json.loads(self.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
 
 
@@ -76,7 +76,7 @@ def check_http_target(target: Target, example: str) -> SplitResult:
     try:
         parts = urlsplit(target.url)
         is_valid = parts.port != 0 and bool(httpx.URL(target.url).host) and bool((parts.hostname or "").encode("idna"))
-    except (ValueError, httpx.InvalidURL):
+    except ValueError, httpx.InvalidURL:
         why = "it cannot be parsed; percent-encode any special characters in a password"
         raise UsageError("invalid destination URL", why=why, hint=hint) from None
     if not is_valid or parts.scheme not in ("http", "https"):
@@ -125,7 +125,7 @@ class Poster:
         """Make one request to a URL of the target's server. A failure of the network is a reply with status 0."""
         try:
             client = self._client = self._client or _open_client(self._url, self._timeout_s)
-        except (ImportError, ValueError, httpx.InvalidURL):  # the message may quote the proxy's password
+        except ImportError, ValueError, httpx.InvalidURL:  # the message may quote the proxy's password
             return Reply(0, failure="cannot use the configured proxy; set HTTPS_PROXY to an http:// URL")
         merged = {**self._headers, **{name.lower(): value for name, value in headers.items()}}
         with _Deadline(self._timeout_s) as deadline:

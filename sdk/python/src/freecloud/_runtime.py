@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 def sleep(seconds: float) -> None:
@@ -19,11 +16,11 @@ async def async_sleep(seconds: float) -> None:
     await anyio.sleep(seconds)
 
 
-def run_blocking(work: Callable[[], T]) -> T:
+def run_blocking[T](work: Callable[[], T]) -> T:
     return work()
 
 
-async def async_run_blocking(work: Callable[[], T]) -> T:
+async def async_run_blocking[T](work: Callable[[], T]) -> T:
     import anyio.to_thread
 
     return await anyio.to_thread.run_sync(work)

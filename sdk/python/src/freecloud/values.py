@@ -125,7 +125,7 @@ def _or_text(decode: Decoder, text: str) -> Any:
     """Keep a value that Python cannot hold as text, such as `infinity` or a date before the year 1."""
     try:
         return decode(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return text
 
 

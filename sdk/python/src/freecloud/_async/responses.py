@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from abc import ABC, abstractmethod
 from collections import deque
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import httpx
 
@@ -23,8 +23,6 @@ from freecloud.errors import (
     WriteCutError,
     from_problem,
 )
-
-T = TypeVar("T")
 
 PROBLEM_BYTES_MAX = 1024 * 1024
 LINES = "application/x-ndjson"
@@ -129,7 +127,7 @@ class AsyncResponse:
         """Read the error of a response whose status is not a success."""
         try:
             problem = await self.document(PROBLEM_BYTES_MAX)
-        except (ProtocolError, LimitError):
+        except ProtocolError, LimitError:
             problem = {}
         if str(problem.get("code")).startswith("ingress."):
             return UnreachableError(f"cannot reach {self.address}", why="this address serves apps, not the API")
@@ -151,7 +149,7 @@ class AsyncResponse:
         return document
 
 
-class AsyncStream(ABC, Generic[T]):
+class AsyncStream[T](ABC):
     """An iterator over an open response. Use it as a context manager if you may stop before its end."""
 
     def __init__(self, response: AsyncResponse) -> None:

@@ -6,7 +6,7 @@ import os
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -26,8 +26,6 @@ from freecloud.errors import (
     UnreachableError,
     UsageError,
 )
-
-T = TypeVar("T")
 
 _KEEPALIVE = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)] + [
     (socket.IPPROTO_TCP, getattr(socket, name), value)
@@ -71,7 +69,7 @@ class AsyncSession:
     async def call(self, request: Request) -> Any:
         return await self.fetch(request, AsyncResponse.document)
 
-    async def fetch(self, request: Request, read: Callable[[AsyncResponse], Awaitable[T]]) -> T:
+    async def fetch[T](self, request: Request, read: Callable[[AsyncResponse], Awaitable[T]]) -> T:
         """Send a request, and return what `read` makes of the whole response."""
 
         async def read_and_close(response: AsyncResponse) -> T:
@@ -80,7 +78,7 @@ class AsyncSession:
 
         return await self.open(request, read_and_close)
 
-    async def open(self, request: Request, begin: Callable[[AsyncResponse], Awaitable[T]]) -> T:
+    async def open[T](self, request: Request, begin: Callable[[AsyncResponse], Awaitable[T]]) -> T:
         """Send a request, and pass the open response to `begin`. If that fails, another node may be tried."""
         deadline = time.monotonic() + self._retry_for
         while True:
@@ -157,7 +155,7 @@ class AsyncSession:
             raise _wrong_pin(address)
 
 
-async def _begin(response: AsyncResponse, begin: Callable[[AsyncResponse], Awaitable[T]]) -> T:
+async def _begin[T](response: AsyncResponse, begin: Callable[[AsyncResponse], Awaitable[T]]) -> T:
     try:
         if not response.raw.is_success:
             raise await response.error()

@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from freecloud._async.responses import AsyncResponse, AsyncStream
 from freecloud._async.session import AsyncSession
@@ -16,8 +16,6 @@ from freecloud._runtime import async_sleep
 from freecloud.documents.apps import LogLine
 from freecloud.documents.system import Event
 from freecloud.errors import FreecloudError
-
-T = TypeVar("T")
 
 RECONNECT_DELAYS_S = (0, 0.25, 1, 2, 4, 8, 15)
 STABLE_S = 10.0
@@ -48,12 +46,12 @@ async def _first_line(response: AsyncResponse) -> AsyncResponse:
     return response
 
 
-class _Cursor(Protocol[T]):
+class _Cursor[T](Protocol):
     def rewind(self, cause: str) -> T: ...
     def take(self, item: T, /) -> list[T]: ...
 
 
-class _Followed(AsyncStream[T]):
+class _Followed[T](AsyncStream[T]):
     """A stream that continues at another node if it is followed. `replay` has the query for the earlier items."""
 
     def __init__(self, session: AsyncSession, response: AsyncResponse, cursor: _Cursor[T], **replay: object) -> None:

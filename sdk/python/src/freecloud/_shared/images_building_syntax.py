@@ -145,7 +145,7 @@ def _json_list(text: str) -> list[str]:
         return []
     try:
         items = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     return items if all(isinstance(item, str) for item in items) else []
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from abc import ABC, abstractmethod
 from collections import deque
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import httpx
 
@@ -24,8 +24,6 @@ from freecloud.errors import (
     WriteCutError,
     from_problem,
 )
-
-T = TypeVar("T")
 
 PROBLEM_BYTES_MAX = 1024 * 1024
 LINES = "application/x-ndjson"
@@ -130,7 +128,7 @@ class Response:
         """Read the error of a response whose status is not a success."""
         try:
             problem = self.document(PROBLEM_BYTES_MAX)
-        except (ProtocolError, LimitError):
+        except ProtocolError, LimitError:
             problem = {}
         if str(problem.get("code")).startswith("ingress."):
             return UnreachableError(f"cannot reach {self.address}", why="this address serves apps, not the API")
@@ -152,7 +150,7 @@ class Response:
         return document
 
 
-class Stream(ABC, Generic[T]):
+class Stream[T](ABC):
     """An iterator over an open response. Use it as a context manager if you may stop before its end."""
 
     def __init__(self, response: Response) -> None:

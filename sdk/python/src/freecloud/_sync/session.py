@@ -7,7 +7,7 @@ import os
 import socket
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -27,8 +27,6 @@ from freecloud.errors import (
     UnreachableError,
     UsageError,
 )
-
-T = TypeVar("T")
 
 _KEEPALIVE = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)] + [
     (socket.IPPROTO_TCP, getattr(socket, name), value)
@@ -72,7 +70,7 @@ class Session:
     def call(self, request: Request) -> Any:
         return self.fetch(request, Response.document)
 
-    def fetch(self, request: Request, read: Callable[[Response], T]) -> T:
+    def fetch[T](self, request: Request, read: Callable[[Response], T]) -> T:
         """Send a request, and return what `read` makes of the whole response."""
 
         def read_and_close(response: Response) -> T:
@@ -81,7 +79,7 @@ class Session:
 
         return self.open(request, read_and_close)
 
-    def open(self, request: Request, begin: Callable[[Response], T]) -> T:
+    def open[T](self, request: Request, begin: Callable[[Response], T]) -> T:
         """Send a request, and pass the open response to `begin`. If that fails, another node may be tried."""
         deadline = time.monotonic() + self._retry_for
         while True:
@@ -158,7 +156,7 @@ class Session:
             raise _wrong_pin(address)
 
 
-def _begin(response: Response, begin: Callable[[Response], T]) -> T:
+def _begin[T](response: Response, begin: Callable[[Response], T]) -> T:
     try:
         if not response.raw.is_success:
             raise response.error()

@@ -7,7 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from freecloud._cursors import LINES_MAX, EventCursor, LogCursor
 from freecloud._request import Request
@@ -17,8 +17,6 @@ from freecloud._sync.session import Session
 from freecloud.documents.apps import LogLine
 from freecloud.documents.system import Event
 from freecloud.errors import FreecloudError
-
-T = TypeVar("T")
 
 RECONNECT_DELAYS_S = (0, 0.25, 1, 2, 4, 8, 15)
 STABLE_S = 10.0
@@ -49,12 +47,12 @@ def _first_line(response: Response) -> Response:
     return response
 
 
-class _Cursor(Protocol[T]):
+class _Cursor[T](Protocol):
     def rewind(self, cause: str) -> T: ...
     def take(self, item: T, /) -> list[T]: ...
 
 
-class _Followed(Stream[T]):
+class _Followed[T](Stream[T]):
     """A stream that continues at another node if it is followed. `replay` has the query for the earlier items."""
 
     def __init__(self, session: Session, response: Response, cursor: _Cursor[T], **replay: object) -> None:

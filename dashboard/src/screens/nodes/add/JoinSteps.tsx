@@ -34,7 +34,7 @@ export function JoinSteps({ invite, uses, onClose }: { invite: Invite; uses: num
           <ol className="grid grid-cols-1 gap-4">
             <Step number={1} title={isLocal ? "Install freecloud (done on this machine)" : "Install freecloud"}>
               <p className="text-[13px] text-muted-foreground">
-                Run this in a clone of the repository. It needs Linux and Python 3.11 or later.
+                Run this in a clone of the repository. It needs Linux and Python 3.14.
               </p>
               <CopyBox text={INSTALL_LINE} name="install command" prompt="$" />
             </Step>

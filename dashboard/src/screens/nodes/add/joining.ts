@@ -3,7 +3,7 @@
 import { command } from "@/lib/command";
 import type { Event, Node } from "@sdk/schema";
 
-export const INSTALL_LINE = "pipx install .";
+export const INSTALL_LINE = "pipx install --python python3.14 .";
 
 const MESH_PORT = 6700;
 const NODE_NAME = /^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$/;

@@ -69,7 +69,7 @@ class S3App:
     async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
         context = self._context
         if context.public is not None:
-            await context.public.confirm_access()
+            await context.public.refresh()
         published = context.public if context.serves_unsigned else None
         if published is not None and public.takes(published, head):
             return await public.answer(context, published, head)
@@ -81,7 +81,7 @@ class S3App:
                 raise access_denied("the request is not signed")
             return await public.answer(context, published, head)
         head, key = signed.head, signed.key
-        self._check_bucket(head, key)
+        self._check_key(head, key)
         operation = _operation_of(head)
         scope[SCOPE_OPERATION] = operation.name
         if operation.writes:
@@ -98,7 +98,7 @@ class S3App:
         form = forms.Form(head, _raw_body(receive))
         fields = await form.read_fields()
         key = await self._authenticate(lambda: authenticate_form(fields, self._context.find_key))
-        self._check_bucket(head, key)
+        self._check_key(head, key)
         scope[SCOPE_OPERATION] = forms.OPERATION
         _check_writable(key)
         return await forms.post_object(self._context, form, key, self._origin(head, scope))
@@ -110,7 +110,9 @@ class S3App:
             return proxy_url
         return f"{scope['scheme']}://{host}" if host else proxy_url
 
-    def _check_bucket(self, head: RequestHead, key: AccessKey) -> None:
+    def _check_key(self, head: RequestHead, key: AccessKey) -> None:
+        if self._context.public is not None:
+            self._context.public.check_keys()
         self._refuse_bucket_in_host(head, key)
         if head.bucket and not key.covers(head.bucket):
             raise access_denied("the access key is not valid for this bucket")

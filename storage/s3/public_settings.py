@@ -31,8 +31,8 @@ class PublicBuckets(Protocol):
     def bucket_at(self, host: str) -> str:
         """Return the public bucket that is served at the root of this Host header, or ""."""
 
-    async def confirm_access(self) -> None:
-        """Raise NoQuorumError if this node may have missed that a key was revoked or a bucket made private."""
+    def check_keys(self) -> None:
+        """Raise NoQuorumError if the last `refresh` may have missed that a key was revoked."""
 
     async def refresh(self, bucket: str = "") -> bool:
         """Bring the settings, and a bucket that has any, up to date, asking each leader at most once a second.

@@ -16,7 +16,7 @@ from tests.acceptance.shared.test_public_buckets import fetch
 from tests.acceptance.test_released_mesh import start, stop, use_released_version
 from tests.e2e.accounts import add_user, choose_password, sign_in
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
-from tests.e2e.s3 import Key, create_key, endpoint_of, s3_client
+from tests.e2e.s3 import Key, create_key, s3_client
 from tests.e2e.signing_client import origin_of
 from tests.old_versions import LAST_RELEASE
 
@@ -125,10 +125,9 @@ def test_the_keys_and_links_of_the_last_release_work_until_the_owner_ends_them(m
 
 
 @pytest.mark.nightly
-def test_a_node_that_missed_revocations_refuses_keys_links_and_visitors(mesh: Cluster) -> None:
+def test_a_node_that_missed_revocations_refuses_keys_and_links(mesh: Cluster) -> None:
     first, second, third = mesh.start(3)
     key, link = store(first), new_link(first.client)
-    run(first, "storage", "public", "files")
     mesh.wait_applied()
     assert statuses(third, key, link) == [200, 200]
     third.kill_daemon()
@@ -136,4 +135,4 @@ def test_a_node_that_missed_revocations_refuses_keys_links_and_visitors(mesh: Cl
     first.kill_daemon()
     second.kill_daemon()
     assert third.up().status == 0
-    assert [*statuses(third, key, link), fetch(f"{endpoint_of(third)}/files/plans").status] == [503] * 3
+    assert statuses(third, key, link) == [503, 503]

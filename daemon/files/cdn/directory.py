@@ -116,8 +116,7 @@ class Directory:
         self._follow()
         return bool(self._networks) and is_within(address, self._networks)
 
-    async def confirm_access(self) -> None:
-        await self._state_freshness.confirm()
+    def check_keys(self) -> None:
         if self._state_freshness.has_failed:
             self._files.indexes.check_revocations()
 

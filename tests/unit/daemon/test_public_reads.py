@@ -275,14 +275,14 @@ async def test_visitors_never_get_a_secret_file(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.autojump
-async def test_a_node_that_may_have_missed_a_revocation_serves_nobody(
+async def test_a_node_that_may_have_missed_a_revocation_refuses_keys_and_serves_visitors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = await website(tmp_path, monkeypatch)
     ledger, node.leader.has_quorum = node.server.ledger, False
     for ledger.voters, ledger.unapplied, status in (("abc", 0, 503), ("ab", 1, 503), ("b", 0, 503), ("ab", 0, 200)):
         await trio.sleep(PURGE_DELAY_S)
-        assert (await node.get("/photos/a")).status == status
+        assert (await node.get("/photos/a")).status == 200
         assert (await node.server.ask("GET", "/photos/a")).status == status
 
 

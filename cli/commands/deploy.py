@@ -145,7 +145,7 @@ def deploy_options(options: argparse.Namespace) -> DeployOptions:
         env_files=[Path(name) for name in options.env_file or ()],
         has_manifest_flag=bool(options.manifest),
         is_quiet=options.json,
-        repeated=[*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)],
+        repeated=[*filter(None, [options.folder]), *(word for flag, value in flags if value for word in (flag, value))],
     )
 
 

@@ -110,9 +110,10 @@ def _carry_out(client: Client, plan: ReplacementPlan, body: dict[str, object], *
     """Follow the replacement, and print its result unless `is_json`. The id guards against a change of the name."""
     progress, said = output.Progress(), 0
     again = f"to finish, run `freecloud nodes replace {plan['name']}{' --gone' * plan['may_return']}` again"
-    line: Replacement
+    accepted = {**body, "accept": plan["accept"]}
     try:
-        for line in client.lines("POST", _path(plan["id"]), body={**body, "accept": plan["accept"]}, timeout=PLAN_S):
+        lines: Iterator[Replacement] = client.lines("POST", _path(plan["id"]), body=accepted, timeout=PLAN_S)
+        for line in lines:
             for text in line["completed"][said:]:
                 progress.end()
                 output.note(text)

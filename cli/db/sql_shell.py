@@ -258,7 +258,7 @@ def _line_editing(history: Path, shell: _Shell) -> Iterator[None]:
     finally:
         typed = [readline.get_history_item(place + 1) for place in range(readline.get_current_history_length())]
         readline.clear_history()
-        for line in without_passwords(typed):
+        for line in without_passwords(line for line in typed if line is not None):
             readline.add_history(line)
         with suppress(OSError):
             if history.parent.stat().st_uid == os.geteuid():  # root leaves no file in another user's directory

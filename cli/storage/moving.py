@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from cli.options import client_of
@@ -29,8 +30,8 @@ def run(options: argparse.Namespace) -> int:
     def move(planned: tuple[StoredObject, str], reached: Reached) -> RenameProgress:
         stored, to = planned
         path, body = f"/v1/renames/{segment(store.bucket)}", {"key": stored["key"], "to": to}
-        line: RenameProgress
-        for line in store.client.lines("POST", path, body=body, timeout=SILENCE_S):
+        lines: Iterator[RenameProgress] = store.client.lines("POST", path, body=body, timeout=SILENCE_S)
+        for line in lines:
             if line["done"]:
                 return line
             reached(line["copied_bytes"])

@@ -82,8 +82,8 @@ class PartUpload:
     def _complete(self, etags: list[str]) -> StoredObject:
         digest = hashlib.md5(bytes.fromhex("".join(etags)), usedforsecurity=False).hexdigest()
         path, body = f"{self._path}/complete?{self._query}", {"parts_etag": f"{digest}-{len(etags)}"}
-        line: UploadProgress
-        for line in self._client.lines("POST", path, body=body, timeout=PROGRESS_S):
+        lines: Iterator[UploadProgress] = self._client.lines("POST", path, body=body, timeout=PROGRESS_S)
+        for line in lines:
             if line["object"] is not None:
                 return line["object"]
         raise ProtocolError("the daemon did not confirm the upload", hint="run the command again")

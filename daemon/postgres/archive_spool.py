@@ -11,6 +11,7 @@ import os
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from io import BufferedReader
 from pathlib import Path
 from typing import BinaryIO
 
@@ -56,7 +57,7 @@ class Spool:
                     found[mark.removesuffix(READY)] = os.lstat(mark, dir_fd=marks).st_mtime_ns // 1_000_000
         return found
 
-    def open(self, name: str) -> BinaryIO | None:
+    def open(self, name: str) -> BufferedReader | None:
         """Open a file of pg_wal. Return None if it does not exist."""
         with self._directory() as wal:
             try:

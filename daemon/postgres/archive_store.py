@@ -17,6 +17,7 @@ from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from io import BufferedReader
 from typing import BinaryIO
 
 import trio
@@ -73,9 +74,9 @@ class ArchiveStore:
     async def has_file(self, generation: int, name: str) -> bool:
         return await self._objects.find(_path(generation, name)) is not None
 
-    async def put_file(self, generation: int, name: str, file: BinaryIO) -> bool:
+    async def put_file(self, generation: int, name: str, file: BufferedReader) -> bool:
         """Store a segment or a history file. Return False if the archive has other content under its name."""
-        digest = await trio.to_thread.run_sync(lambda: hashlib.file_digest(file, "sha256").hexdigest())  # type: ignore[arg-type]
+        digest = await trio.to_thread.run_sync(lambda: hashlib.file_digest(file, "sha256").hexdigest())
         of_pages = await trio.to_thread.run_sync(_digest_pages, name, file)
         if (stored := await self._objects.find(_path(generation, name))) is not None:
             known = dict(stored.fields)

@@ -19,6 +19,8 @@ class Network(Protocol):
 
     def __contains__(self, address: Address, /) -> bool: ...
 
+    def __hash__(self) -> int: ...
+
 
 def plain_address(address: str) -> Address:
     """Parse an IP address without its zone. A dual-stack listener reports 10.0.0.1 as ::ffff:10.0.0.1.

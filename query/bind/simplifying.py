@@ -156,10 +156,10 @@ class _Simplifier:
     def _select(self, body: BoundSelect) -> BoundSelect:
         source = self.part(body.source)
         self._learn(source)
-        body = self._parts(body, source=source)
-        if (_never(body.where) or _never(body.having)) and not failure_of(body.where):
-            return replace(body, where=Constant(BOOL, 0))  # no row is looked at
-        return body
+        simple: BoundSelect = self._parts(body, source=source)
+        if (_never(simple.where) or _never(simple.having)) and not failure_of(simple.where):
+            return replace(simple, where=Constant(BOOL, 0))  # no row is looked at
+        return simple
 
     def _learn(self, source: BoundSource | None) -> None:
         """Note the constant columns of relations that no outer join can make NULL."""

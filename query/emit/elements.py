@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import msgpack
 
@@ -83,7 +84,9 @@ def make_array(nested: bool) -> Callable[..., Value]:
             return bytes(msgpack.packb([[], []]))
         if not nested:
             return bytes(msgpack.packb([[[1, len(items)]], list(items)]))
-        inner = [msgpack.unpackb(item) if isinstance(item, bytes) else [[], []] for item in items]
+        inner: list[list[list[Any]]] = [
+            msgpack.unpackb(item) if isinstance(item, bytes) else [[], []] for item in items
+        ]
         if any(dimensions != inner[0][0] for dimensions, _ in inner):
             what = "multidimensional arrays must have array expressions with matching dimensions"
             raise SqlError("2202E", what)

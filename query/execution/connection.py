@@ -359,7 +359,7 @@ class _Grouped:
         self._seen: set[Value] | None = set() if distinct else None
         self._error: SqlError | None = None
 
-    def step(self, *arguments: Value) -> None:
+    def step(self, *arguments: Any) -> None:
         """Accumulate a row. An error is saved for `final`, which SQLite always calls."""
         interrupts.check()
         if self._error is None:
@@ -384,7 +384,7 @@ class _Grouped:
         interrupts.check()  # SQLite also calls this to discard a group, whose result may take long
         return self._group.final()
 
-    def inverse(self, *arguments: Value) -> NoReturn:
+    def inverse(self, *arguments: Any) -> NoReturn:
         raise AssertionError("an aggregate over a window is a `_Framed`")
 
     value = inverse
@@ -398,14 +398,14 @@ class _Framed:
         self._rows: deque[Row | None] = deque()
         self._group: Accumulator | None = make()
 
-    def step(self, *arguments: Value) -> None:
+    def step(self, *arguments: Any) -> None:
         interrupts.check()
         counts = not (self._strict and None in arguments)
         self._rows.append(arguments if counts else None)
         if counts and self._group is not None:
             self._group.step(*arguments)
 
-    def inverse(self, *arguments: Value) -> None:
+    def inverse(self, *arguments: Any) -> None:
         self._rows.popleft()
         self._group = None
 

@@ -72,8 +72,10 @@ LIBRARY.add("bytea_bit_count", Scalar(lambda value: int.from_bytes(value).bit_co
 
 # Hashes.
 
-for _name in ("sha224", "sha256", "sha384", "sha512"):
-    LIBRARY.add(f"{_name}_bytea", Scalar(lambda value, name=_name: hashlib.new(name, value).digest()))
+LIBRARY.add("sha224_bytea", Scalar(lambda value: hashlib.sha224(value).digest()))
+LIBRARY.add("sha256_bytea", Scalar(lambda value: hashlib.sha256(value).digest()))
+LIBRARY.add("sha384_bytea", Scalar(lambda value: hashlib.sha384(value).digest()))
+LIBRARY.add("sha512_bytea", Scalar(lambda value: hashlib.sha512(value).digest()))
 
 
 @LIBRARY.scalar("md5_bytea")

@@ -29,7 +29,8 @@ OF_ENUMS: Record = {
     "typstorage": "p",
     "typtypmod": -1,
 }
-OF_ENUM_ARRAYS = OF_ENUMS | {
+OF_ENUM_ARRAYS: Record = {
+    **OF_ENUMS,
     "typlen": -1,
     "typbyval": 0,
     "typtype": "b",
@@ -54,7 +55,7 @@ def type_rows(seen: CatalogContext, enum: EnumType) -> Iterator[Record]:
     """Give the rows of `pg_type` for an enum and its array type."""
     own: Record = {"typnamespace": enum.schema, "typowner": enum.owner}
     grants = access_list(seen.catalog, enum)
-    yield OF_ENUMS | own | {"oid": enum.oid, "typname": enum.name, "typarray": enum.array, "typacl": grants}
+    yield {**OF_ENUMS, **own, "oid": enum.oid, "typname": enum.name, "typarray": enum.array, "typacl": grants}
     yield OF_ENUM_ARRAYS | own | {"oid": enum.array, "typname": array_name(seen.catalog, enum), "typelem": enum.oid}
 
 

@@ -87,7 +87,14 @@ def function_rows(seen: CatalogContext) -> Iterator[Record]:
         own: Record = {"pronamespace": _namespace(seen, extension), "proowner": extension.owner, "procost": 1.0}
         for name, oid, kind, declared, result, flags, function, *_ in signatures.functions_of(extension.name):
             takes = [types[each].oid for each in declared.split(",") if each]
-            found = own | {"oid": int(oid), "proname": name, "prolang": LANGUAGE_C, "prokind": kind, "prosrc": function}
+            found: Record = {
+                **own,
+                "oid": int(oid),
+                "proname": name,
+                "prolang": LANGUAGE_C,
+                "prokind": kind,
+                "prosrc": function,
+            }
             found |= {"proisstrict": int("s" in flags[1:]), "proretset": int("r" in flags), "provolatile": flags[0]}
             found |= {"pronargs": len(takes), "proargtypes": listed(takes, 0), "prorettype": types[result].oid}
             if kind == "f":

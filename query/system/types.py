@@ -33,7 +33,8 @@ OF_ROWS: Record = {
     "typstorage": "x",
     "typtypmod": -1,
 }
-OF_ROW_ARRAYS = OF_ROWS | {
+OF_ROW_ARRAYS: Record = {
+    **OF_ROWS,
     "typtype": "b",
     "typcategory": "A",
     "typsubscript": 6179,
@@ -64,7 +65,7 @@ def type_facts(number: int) -> tuple[Value, ...]:
 def _of_relation(relation: Table | View) -> Iterator[Record]:
     own: Record = {"typnamespace": relation.schema, "typowner": relation.owner}
     row, array = ROW_TYPE + relation.oid, ROW_ARRAY + relation.oid
-    yield OF_ROWS | own | {"oid": row, "typname": relation.name, "typrelid": relation.oid, "typarray": array}
+    yield {**OF_ROWS, **own, "oid": row, "typname": relation.name, "typrelid": relation.oid, "typarray": array}
     yield OF_ROW_ARRAYS | own | {"oid": array, "typname": f"_{relation.name}", "typelem": row}
 
 

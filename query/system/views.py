@@ -37,7 +37,7 @@ def distributions(seen: CatalogContext) -> Iterator[Record]:
             found: Record = {"table_schema": schema, "table_name": table.name}
             options = shard_options(table) if isinstance(table, ShardedTable) else {}
             sharding: Record = {name: options.get(name) for name in ("shard_key", "shard_step", "shard_map")}
-            yield found | {"strategy": strategy, "slot_map": slot_map} | sharding
+            yield {**found, "strategy": strategy, "slot_map": slot_map, **sharding}
 
 
 @TABLES.table("pg_tables")
@@ -143,7 +143,7 @@ def _index_statistics(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _all(seen):
         if isinstance(table, Table):
             found: Record = {"relid": table.oid, "schemaname": schema, "relname": table.name}
-            yield from (found | {"indexrelid": key.oid, "indexrelname": key.name} for key in table.keys)
+            yield from ({**found, "indexrelid": key.oid, "indexrelname": key.name} for key in table.keys)
             for index in seen.catalog.indexes(table.oid):
                 yield found | {"indexrelid": index.oid, "indexrelname": index.name}
 

@@ -77,8 +77,7 @@ class IntegerType:
 def unpacked(layout: Struct, payload: bytes) -> float:
     """The one number in a binary value; 08P01 if it has another length."""
     try:
-        number: float
-        (number,) = layout.unpack(payload)
+        number: float = layout.unpack(payload)[0]
     except error:
         raise SqlError("22P03", "incorrect binary data format") from None
     return number

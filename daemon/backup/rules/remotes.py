@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from daemon.backup.context import BackupContext
 from daemon.backup.records import BackupRules, Fields, Record, Stage, Step, required
@@ -21,7 +22,7 @@ async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     """Add a remote under this mesh's own prefix, so that its cleanup never deletes the old mesh's chunks."""
     mesh = context.core.ledger.state.mesh
     assert mesh is not None, "the read barrier has passed"
-    remote = RemoteRecord(**fields | {"prefix": restored_prefix(fields["prefix"], mesh.mesh_id)})
+    remote = replace(RemoteRecord(**fields), prefix=restored_prefix(fields["prefix"], mesh.mesh_id))
     await change_records(
         context.core, lambda known: {remote.name: remote, **known}, deadline=change_deadline(context.core)
     )

@@ -119,7 +119,7 @@ def _run(connection: Connection, query: EmittedQuery, inputs: Sequence[Sequence[
     """Run a query that reads no table `count` times. `inputs` has a list of values for each parameter."""
     connection.provide(query.functions, query.system)
     parameters = zip(*inputs[: query.inputs], strict=True) if query.inputs else repeat((), count)
-    return connection.sqlite.executemany(query.text, interrupts.checked(parameters)).fetchall()
+    return list(connection.sqlite.executemany(query.text, interrupts.checked(parameters)))
 
 
 def _field_of(value: Bound, column: Column, targets: Sequence[Column]) -> int | None:

@@ -190,7 +190,7 @@ class ShortReads:
             connection.begin(moment)
         self._ends = NOT_SEEN
         try:
-            found = sqlite.execute(text, inputs).fetchall()
+            found = list(sqlite.execute(text, inputs))
         except apsw.Error:  # usually the time limit; the general path will report any other error
             self._note(text, is_short=False)
             return None

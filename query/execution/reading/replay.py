@@ -8,11 +8,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
-from typing import ParamSpec
 
 from query.errors import SqlError
-
-P = ParamSpec("P")
 
 CALLS_MAX = 200_000
 """Per statement, including those of the functions that it calls."""
@@ -37,7 +34,7 @@ class Replay:
         self._made: list[tuple[Hashable, bool]] = []
         self._spare: dict[Hashable, deque[bool]] = {}
 
-    def restartable[T](self, job: Callable[P, T]) -> Callable[P, T]:
+    def restartable[**P, T](self, job: Callable[P, T]) -> Callable[P, T]:
         """Wrap a statement's work so that running it again does not take or release the same advisory locks twice."""
         mark = self.position
 

@@ -34,7 +34,7 @@ def _select(connection: apsw.Connection, table: Table, first: str, condition: st
     rows = f"FROM x{table.oid} WHERE _n > ? AND {condition} ORDER BY _n LIMIT {BATCH_ROWS}"
     text = f"SELECT _n, {first}{_columns(table)} {rows}"
     last: Value = 0
-    while batch := connection.execute(text, (last,)).fetchall():
+    while batch := list(connection.execute(text, (last,))):
         yield from batch
         if len(batch) < BATCH_ROWS:
             return

@@ -67,7 +67,7 @@ class OverlayTables:
             elif types[column] not in (wanted, "ANY"):
                 mixed[column] = "ANY"
         if mixed:
-            rows = run(f"SELECT * FROM {name}").fetchall()
+            rows = list(run(f"SELECT * FROM {name}"))
             with interrupts.held(), self._sqlite:
                 self.drop(table.oid)
                 self.create(table, types | mixed)

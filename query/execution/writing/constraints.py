@@ -221,7 +221,7 @@ class ConstraintChecker:
                 if None in key or (where and not self._holds(table, row, where)):
                     continue
                 self._note(oid, case_folded(columns, key))
-                is_taken = self._newest is not None and self._is_taken(table, numbers, partly, key)
+                is_taken = self._is_taken(table, numbers, partly, key)
                 if is_taken and (conflict is not None or table.oid in self._timing.read):
                     raise SqlError("40001", "could not serialize access due to concurrent update")
                 if there := self._connection.execute(text, (*key, row.number)).fetchone():
@@ -240,7 +240,9 @@ class ConstraintChecker:
 
     def _is_taken(self, table: Table, numbers: tuple[int, ...], partly: str, key: Sequence[Value]) -> bool:
         """Return whether a row with this key was committed after the transaction's snapshot."""
-        row = self._newest and self._newest.row_with(table.oid, matching(named(table, numbers)) + partly, key)
+        if self._newest is None:
+            return False
+        row = self._newest.row_with(table.oid, matching(named(table, numbers)) + partly, key)
         if row is None:
             return False
         rows, match = self._connection.committed(table.oid), self.match(table, numbers) + partly

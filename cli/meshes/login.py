@@ -182,7 +182,6 @@ def log_out(options: argparse.Namespace) -> int:
 
 def show_status(options: argparse.Namespace) -> int:
     mesh = store.load(options.mesh)
-    store.move_to_keyring(mesh, keyring.UNLOCK_S)
     client = MeshClient(mesh, store.session_token(mesh))
     client.learn_nodes()  # which fails if the session has ended
     if options.json:

@@ -22,7 +22,6 @@ def selected_client(name: str, on_stale: Callable[[float], None], unlock_s: floa
     """Return a client that names the mesh before the command's first question or change."""
     mesh = store.load(name)
     output.set_announcement(f"acting on mesh {mesh.name} ({mesh.url})")
-    store.move_to_keyring(mesh, unlock_s)
     token = token_from_environment() or store.session_token(mesh, unlock_s)
     return MeshClient(mesh, token, on_stale=on_stale, on_change=output.announce, checks_level=checks_level)
 

@@ -9,7 +9,7 @@ import tempfile
 from dataclasses import asdict, field
 from pathlib import Path
 
-from cli import keyring, output
+from cli import keyring
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError, UsageError
 from mesh.text_files import read_text
@@ -17,9 +17,6 @@ from mesh.text_files import read_text
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,127}")
 _ACCOUNT = re.compile(r"mesh:[a-z0-9._:-]{1,200}")
 FILE_BYTES_MAX = 64 * 1024
-
-MOVE_S = 2.0
-"""The time for moving a token from a file to the keyring, which an ordinary command does in passing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,18 +145,3 @@ def session_token(mesh: Mesh, unlock_s: float = keyring.UNLOCK_S) -> str:
                 f"--name {mesh.name} --no-keyring`",
             )
     return mesh.token
-
-
-def move_to_keyring(mesh: Mesh, unlock_s: float) -> None:
-    """Move a token that is still in the file, if this machine has a keyring now."""
-    if mesh.keyring_account or not os.access(folder(), os.W_OK):
-        return
-    if not (account := keyring_account_for(mesh, min(MOVE_S, unlock_s))):
-        return
-    if not _is_saved(mesh):  # another command was quicker
-        keyring.remove(account)
-        return
-    mesh.keyring_account = account
-    save(mesh)
-    hint = f"to use it under cron or SSH, run `freecloud auth login --mesh {mesh.name} --no-keyring`"
-    output.note(f"moved the token of mesh {mesh.name} from its file to the keyring; {hint}")

@@ -50,7 +50,7 @@ EXAMPLES = (
 )
 WORDS = (b"null", b"[]", b"{}", b"[", b'"', b"e999", b"9" * 400, b"\\u0000", b"\\ud800", b"\x0c\0", b"\x0e\0", b"\1\0")
 PARSERS = {
-    "cli/meshes/store.py": "path_of load save update _is_saved session_token move_to_keyring",
+    "cli/meshes/store.py": "path_of load save update _is_saved session_token",
     "cli/upgrade/source.py": "_pack read_source _read_wheel",
     "daemon/cluster/level_hold.py": "forget_foreign_hold add_hold wait_released",
     "scheduler/shares/table.py": "why_absent",

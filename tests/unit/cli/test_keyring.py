@@ -27,8 +27,9 @@ case $1 in store) cat > "$account" ;; lookup) cat "$account" ;; clear) rm -f "$a
 
 SESSION = """
 printf password | gnome-keyring-daemon --unlock --components=secrets >/dev/null
-read='from cli.meshes import store; m = store.load("home"); store.move_to_keyring(m, 30); print(store.session_token(m))'
-"$0" -c "from cli.meshes import store; store.MOVE_S = 30; $read" && "$0" -c "$read"
+load='from cli.meshes import store; m = store.load("home")'
+"$0" -c "$load; m.keyring_account = store.keyring_account_for(m); store.save(m)" &&
+"$0" -c "$load; print(store.session_token(m))"
 """
 
 
@@ -39,7 +40,6 @@ def entries(tmp_path, monkeypatch):
     (tmp_path / "secret-tool").chmod(0o755)
     (tmp_path / "entries").mkdir()
     monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
-    monkeypatch.setattr(store, "MOVE_S", 30)
     return tmp_path / "entries"
 
 
@@ -75,13 +75,15 @@ def test_each_session_has_one_entry_until_it_ends(entries, sent):
     assert main(["auth", "logout", "--mesh", "home"]) == 0 and not list(entries.iterdir())
 
 
-def test_a_token_stays_in_its_file_until_there_is_a_keyring(entries, sent, capsys):
+def test_a_token_stays_in_its_file_for_cron_until_the_next_sign_in(entries, sent):
     save_as_released()
+    assert main(LIST) == 0 and sent == [TOKEN] and is_in_file()
+    assert main(LOGIN) == 0 and not is_in_file()
+
+
+def test_a_token_goes_to_its_file_if_the_keyring_is_locked(entries, sent):
     entries.rmdir()
-    assert main(LIST) == 0 and is_in_file()
-    entries.mkdir()
-    assert main(LIST) == 0 and not is_in_file() and "--no-keyring" in capsys.readouterr().err
-    assert main(LIST) == 0 and sent == [TOKEN] * 3
+    assert main(LOGIN) == main(LIST) == 0 and is_in_file()
 
 
 def test_a_keyring_out_of_reach_is_explained_and_can_be_avoided(entries, sent, capsys, monkeypatch):
@@ -98,7 +100,7 @@ def test_a_keyring_out_of_reach_is_explained_and_can_be_avoided(entries, sent, c
 
 
 @pytest.mark.integration
-def test_a_token_moves_to_a_real_keyring(tmp_path):
+def test_a_real_keyring_keeps_a_token(tmp_path):
     for tool in ("dbus-run-session", "gnome-keyring-daemon", "secret-tool"):
         if shutil.which(tool) is None:
             pytest.skip(f"needs {tool}")
@@ -106,4 +108,4 @@ def test_a_token_moves_to_a_real_keyring(tmp_path):
     own = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
     words = ["dbus-run-session", "--", "sh", "-c", SESSION, sys.executable]
     done = subprocess.run(words, env={"PATH": os.environ["PATH"], **own}, capture_output=True, text=True, timeout=120)
-    assert done.stdout.split() == [TOKEN, TOKEN] and not is_in_file(), done.stderr
+    assert done.stdout.split() == [TOKEN] and not is_in_file(), done.stderr

@@ -19,8 +19,13 @@ _ADDRESS_NAME = re.compile(r"DSN|DATABASE_UR[IL]", re.IGNORECASE)
 _ADDRESS = re.compile(r"[a-z][\w+.:-]{0,40}://|(sqlite|file):", re.IGNORECASE)
 _SWITCH = re.compile(r"true|false|yes|no|on|off|[01]|", re.IGNORECASE)
 
-_URL_SECRET = re.compile(r"""(://[^/\s:@]{0,200}:|https?://(?=[^/\s:@]++@))(?!\d{1,5}/)((?:(?!://)[^\s"'])+)@""")
+_URL_SECRET = re.compile(r"""(://[^/\s:]{0,200}:|https?://(?=[^/\s:@]++@))(?!\d{1,5}/)((?:(?!://)[^\s"'])+)@""")
 """A URL's password, which may have an unescaped @ or /, or the token that an HTTP URL has in place of a user."""
+
+_UNNAMED_SECRET = re.compile(
+    r"""(\bBearer |(?i:authorization): Basic |\b(?:mysql|mariadb)[^;&|\n]{0,200}? -p)[^\s"'$\\]+"""
+)
+"""The credential of an Authorization header, or the password of a MySQL client."""
 
 _QUOTES = "\\\"'"
 _VALUE = re.compile(
@@ -36,7 +41,7 @@ _NAME = re.compile(
 _WITH_VALUES = re.compile(r"env\..*|command|build|release_command|entrypoint|health\.command|cron|processes|dockerfile")
 """The settings that hold free text. Others, such as `http.password`, only name a secret."""
 
-_MASKED = re.compile(r"(?:^|[:=/] ?|-\w+ )\(hidden\)")
+_MASKED = re.compile(r"(?:^|[:=/] ?|-\w+ | -p|Bearer |Basic )\(hidden\)")
 
 
 def is_secret_name(name: str) -> bool:
@@ -56,6 +61,7 @@ def masked_setting(key: str, value: str) -> str:
 def masked_text(text: str) -> str:
     """Hide the passwords of URLs, and the values after names that look secret. A reference such as $TOKEN stays."""
     text = _URL_SECRET.sub(lambda url: url[0] if url[2].startswith("$") else f"{url[1]}{HIDDEN}@", text)
+    text = _UNNAMED_SECRET.sub(rf"\1{HIDDEN}", text)
     parts, end = [], 0
     for found in _NAME.finditer(text):
         name = found["flag"] or found["name"] or found["key"]

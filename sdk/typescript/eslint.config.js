@@ -1,7 +1,8 @@
 import js from "@eslint/js";
+import { defineConfig } from "eslint/config";
 import tseslint from "typescript-eslint";
 
-export default tseslint.config(
+export default defineConfig(
   { ignores: ["src/schema.ts", "eslint.config.js", "dist"] },
   js.configs.recommended,
   tseslint.configs.recommendedTypeChecked,

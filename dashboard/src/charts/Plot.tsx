@@ -55,7 +55,7 @@ const FONT = '11px "Inter Variable", system-ui, sans-serif';
 export function Plot(props: PlotProps) {
   const { data, lines, unit, theme, summary } = props;
   const container = useRef<HTMLDivElement>(null);
-  const plot = useRef<uPlot>();
+  const plot = useRef<uPlot>(undefined);
   const latest = useRef(props);
   const [pointer, setPointer] = useState<Pointer>();
   const styles = lines.map((line) => line.key + line.color).join();

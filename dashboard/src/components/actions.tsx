@@ -1,6 +1,6 @@
 /** Controls for changes: they are disabled, with the reason, while a change cannot succeed. */
 
-import { type FormEvent, forwardRef, type ReactNode } from "react";
+import type { ReactNode, SubmitEvent } from "react";
 import { toast } from "sonner";
 
 import type { ApiError } from "@/api/errors";
@@ -34,15 +34,11 @@ interface ActionButtonProps extends ButtonProps {
 }
 
 /** A button that starts a change. While it is blocked it keeps the focus, so that its tooltip can be read. */
-export const ActionButton = forwardRef<HTMLButtonElement, ActionButtonProps>(function ActionButton(
-  { scope, needsQuorum, blockedBy, onClick, ...props },
-  ref,
-) {
+export function ActionButton({ scope, needsQuorum, blockedBy, onClick, ...props }: ActionButtonProps) {
   const blocked = useBlocked(scope, needsQuorum) ?? blockedBy;
   return (
     <Tooltip text={blocked}>
       <Button
-        ref={ref}
         aria-disabled={blocked ? true : undefined}
         onClick={(event) => {
           if (!blocked) return onClick?.(event);
@@ -53,7 +49,7 @@ export const ActionButton = forwardRef<HTMLButtonElement, ActionButtonProps>(fun
       />
     </Tooltip>
   );
-});
+}
 
 interface ActionDialogProps {
   title: ReactNode;
@@ -81,7 +77,7 @@ export function ActionDialog(props: ActionDialogProps) {
     if (confirmation) toast.success(confirmation);
     onClose();
   });
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (canSubmit) void action.run();
   };

@@ -1,15 +1,18 @@
 /** Components whose code is a file of its own, which is downloaded when it is first shown. */
 
-import { type ComponentType, lazy, Suspense } from "react";
+import { type ComponentType, lazy, Suspense, useState } from "react";
 
 import { localError } from "@/api/errors";
 import { Loading } from "@/components/states";
 
-const loaders = new Set<() => Promise<unknown>>();
+const loaders = new Set<() => Promise<void>>();
 
 /** Wrap a component from a dynamic import: `onDemand(async () => (await import("./Editor")).Editor)`. */
 export function onDemand<P extends object>(load: () => Promise<ComponentType<P>>): ComponentType<P> {
-  loaders.add(load);
+  let preloaded: ComponentType<P> | undefined;
+  loaders.add(async () => {
+    preloaded = await load();
+  });
   const Loaded = lazy(async () => {
     try {
       return { default: await load() };
@@ -22,9 +25,11 @@ export function onDemand<P extends object>(load: () => Promise<ComponentType<P>>
     }
   }) as unknown as ComponentType<P>;
   return function OnDemand(props: P) {
+    // A lazy component suspends even if its code has arrived, and React then shows the fallback for 300 ms.
+    const [Component] = useState(() => preloaded ?? Loaded);
     return (
       <Suspense fallback={<Loading />}>
-        <Loaded {...props} />
+        <Component {...props} />
       </Suspense>
     );
   };

@@ -1,6 +1,6 @@
 /** The forms with which a user signs in, and chooses the first password. */
 
-import { type FormEvent, useState } from "react";
+import { type SubmitEvent, useState } from "react";
 
 import { ApiError } from "@/api/errors";
 import { useAction } from "@/api/hooks";
@@ -24,7 +24,7 @@ export function PasswordForm() {
       setCode("");
     }
   });
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void signIn.run();
   };
@@ -52,7 +52,7 @@ export function WelcomeForm({ link }: { link: string }) {
     await choosePassword(link, password);
     await closeWelcome({ name, password });
   });
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (password === repeated) void save.run();
   };

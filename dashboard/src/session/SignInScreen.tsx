@@ -1,4 +1,4 @@
-import { type FormEvent, type ReactNode, useState } from "react";
+import { type ReactNode, type SubmitEvent, useState } from "react";
 
 import { useAction } from "@/api/hooks";
 import { Command } from "@/components/Command";
@@ -74,7 +74,7 @@ function Frame({ title, children }: { title: string; children: ReactNode }) {
 function TokenForm() {
   const [token, setToken] = useState("");
   const signIn = useAction(signInWithToken);
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void signIn.run(token);
   };

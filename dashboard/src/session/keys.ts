@@ -32,5 +32,5 @@ export async function signNonce(key: BrowserKey, origin: string, nonce: string):
 }
 
 function hex(buffer: ArrayBuffer): string {
-  return Array.from(new Uint8Array(buffer), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return new Uint8Array(buffer).toHex();
 }

@@ -2,7 +2,6 @@
 
 import { api, call } from "@/api/client";
 import { ApiError, localError } from "@/api/errors";
-import { fromBase64, toBase64 } from "@/vault/base64";
 import type { Content, OpenVault } from "@/vault/encryption";
 import { inWorker } from "@/vault/inWorker";
 import type { VaultEntry, VaultStatus } from "@sdk/schema";
@@ -26,16 +25,16 @@ export interface Stored {
 /** Open the vault. With `mayCreate`, the user has typed the passphrase twice, and a missing vault is created. */
 export async function openVault(passphrase: string, mayCreate: boolean): Promise<OpenVault> {
   const status = await call(api.GET("/v1/vault"));
-  if (status.exists) return inWorker("openVault", fromBase64(status.header), passphrase);
+  if (status.exists) return inWorker("openVault", Uint8Array.fromBase64(status.header), passphrase);
   if (!mayCreate) throw localError("vault.missing", "this mesh has no vault", { hint: "try again to create one" });
   const vault = await inWorker("createVault", passphrase);
-  await call(api.PUT("/v1/vault", { body: { version: status.version, header: toBase64(vault.header) } }));
+  await call(api.PUT("/v1/vault", { body: { version: status.version, header: vault.header.toBase64() } }));
   return vault;
 }
 
 /** Lend the vault key to the connected node for 15 minutes. */
 export async function unlockNode(vault: OpenVault): Promise<void> {
-  await call(api.POST("/v1/vault/unlock", { body: { key: toBase64(vault.key) } }));
+  await call(api.POST("/v1/vault/unlock", { body: { key: vault.key.toBase64() } }));
 }
 
 /** Encrypt and store a token, for the keepers that its entry has. */
@@ -70,18 +69,19 @@ export async function deleteEntry(name: string, revision: number): Promise<void>
 async function readEntry(vault: OpenVault, status: VaultStatus, listed: VaultEntry): Promise<Content | undefined> {
   let content;
   try {
-    content = await inWorker("decryptEntry", vault, listed.name, fromBase64(listed.encrypted));
+    content = await inWorker("decryptEntry", vault, listed.name, Uint8Array.fromBase64(listed.encrypted));
   } catch (error) {
     if (error instanceof ApiError && error.problem.code === "vault.damaged") return undefined;
     throw error;
   }
   if (content.revision !== listed.revision) return undefined; // an older revision may name a former keeper
   const current = status.nodes.filter((node) => listed.keepers.includes(node.id)).map((node) => node.public_key);
-  const keepers = content.keepers.filter((key) => current.includes(toBase64(key)));
+  const keepers = content.keepers.filter((key) => current.includes(key.toBase64()));
   return { ...content, keepers, exposed: content.exposed || keepers.length < content.keepers.length };
 }
 
 async function putEntry(vault: OpenVault, content: Content, revision: number): Promise<void> {
-  const body = { revision, encrypted: toBase64(await inWorker("encryptEntry", vault, content)) };
+  const encrypted = await inWorker("encryptEntry", vault, content);
+  const body = { revision, encrypted: encrypted.toBase64() };
   await call(api.PUT("/v1/vault/entries/{name}", { params: { path: { name: content.name } }, body }));
 }

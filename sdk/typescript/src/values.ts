@@ -4,7 +4,6 @@ import { reasonOf, usage } from "./errorTree.js";
 import { Decimal, parseJson, stringifyJson } from "./exactJson.js";
 
 const ARRAY_TOKEN = /[{}]|"([^"\\]*(?:\\.[^"\\]*)*)"|[^{},]+/gs;
-const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 class Json {
   constructor(readonly value: unknown) {}
@@ -31,7 +30,7 @@ function encode(value: unknown): string | null {
   if (typeof value === "number" || typeof value === "bigint" || typeof value === "boolean") return String(value);
   if (value instanceof Decimal) return value.text;
   if (value instanceof Date) return encodeDate(value);
-  if (value instanceof Uint8Array) return `\\x${Array.from(value, (byte) => HEX[byte]).join("")}`;
+  if (value instanceof Uint8Array) return `\\x${value.toHex()}`;
   if (value instanceof Json) return stringifyJson(value.value);
   if (Array.isArray(value)) return `{${Array.from(value, encodeElement).join(",")}}`;
   if (typeof value !== "object") throw new TypeError(`it is of the type ${typeof value}; use null for NULL`);
@@ -88,7 +87,7 @@ function decodeBytes(text: string): Uint8Array {
     const unescape = (_: string, code: string) => (code === "\\" ? code : String.fromCharCode(parseInt(code, 8)));
     return Uint8Array.from(text.replace(/\\(\\|\d{3})/g, unescape), (char) => char.charCodeAt(0));
   }
-  return new Uint8Array(text.length / 2 - 1).map((_, at) => parseInt(text.slice(2 + 2 * at, 4 + 2 * at), 16));
+  return Uint8Array.fromHex(text.slice(2));
 }
 
 function decodeArray(text: string, decode: Decoder): unknown {

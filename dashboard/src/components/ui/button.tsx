@@ -1,7 +1,7 @@
 import { cva, type VariantProps } from "class-variance-authority";
 import { LoaderCircle } from "lucide-react";
 import { Slot } from "radix-ui";
-import { type ButtonHTMLAttributes, forwardRef } from "react";
+import type { ComponentProps } from "react";
 
 import { cn } from "@/lib/cn";
 
@@ -21,29 +21,26 @@ export const buttonVariants = cva(
   },
 );
 
-export interface ButtonProps extends ButtonHTMLAttributes<HTMLButtonElement>, VariantProps<typeof buttonVariants> {
+export interface ButtonProps extends ComponentProps<"button">, VariantProps<typeof buttonVariants> {
   /** Style the only child, such as a link, instead of rendering a button. */
   asChild?: boolean;
   /** Show a spinner. */
   busy?: boolean;
 }
 
-export const Button = forwardRef<HTMLButtonElement, ButtonProps>(function Button(
-  { className, variant, size, asChild, busy, children, ...props },
-  ref,
-) {
+export function Button({ className, variant, size, asChild, busy, children, ...props }: ButtonProps) {
   const classes = cn(buttonVariants({ variant, size }), className);
   if (asChild) {
     return (
-      <Slot.Root ref={ref} className={classes} {...props}>
+      <Slot.Root className={classes} {...props}>
         {children}
       </Slot.Root>
     );
   }
   return (
-    <button ref={ref} type="button" className={classes} aria-busy={busy} {...props}>
+    <button type="button" className={classes} aria-busy={busy} {...props}>
       {busy && <LoaderCircle className="animate-spin" aria-hidden />}
       {children}
     </button>
   );
-});
+}

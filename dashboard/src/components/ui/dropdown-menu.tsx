@@ -1,5 +1,5 @@
 import { DropdownMenu as Primitive } from "radix-ui";
-import type { ComponentPropsWithoutRef, ReactElement, ReactNode } from "react";
+import type { ComponentProps, ReactElement, ReactNode } from "react";
 
 import { cn } from "@/lib/cn";
 
@@ -21,7 +21,7 @@ export function DropdownMenu({ trigger, children }: { trigger: ReactElement; chi
   );
 }
 
-type ItemProps = ComponentPropsWithoutRef<typeof Primitive.Item> & { destructive?: boolean };
+type ItemProps = ComponentProps<typeof Primitive.Item> & { destructive?: boolean };
 
 export function DropdownMenuItem({ className, destructive, ...props }: ItemProps) {
   return (

@@ -1,13 +1,4 @@
-import {
-  cloneElement,
-  forwardRef,
-  type InputHTMLAttributes,
-  type ReactElement,
-  type ReactNode,
-  type SelectHTMLAttributes,
-  type TextareaHTMLAttributes,
-  useId,
-} from "react";
+import { cloneElement, type ComponentProps, type ReactElement, type ReactNode, useId } from "react";
 
 import { cn } from "@/lib/cn";
 
@@ -16,26 +7,20 @@ const control =
   "w-full min-w-0 rounded-md border border-input bg-card px-3 text-base shadow-xs placeholder:text-muted-foreground focus-visible:outline-offset-0 disabled:opacity-50 aria-invalid:border-danger sm:text-sm";
 const verbatim = { autoComplete: "off", autoCapitalize: "off", autoCorrect: "off", spellCheck: false };
 
-export const Input = forwardRef<HTMLInputElement, InputHTMLAttributes<HTMLInputElement>>(function Input(
-  { className, ...props },
-  ref,
-) {
-  return <input ref={ref} className={cn(control, "h-9", className)} {...verbatim} {...props} />;
-});
+export function Input({ className, ...props }: ComponentProps<"input">) {
+  return <input className={cn(control, "h-9", className)} {...verbatim} {...props} />;
+}
 
-export const Textarea = forwardRef<HTMLTextAreaElement, TextareaHTMLAttributes<HTMLTextAreaElement>>(function Textarea(
-  { className, ...props },
-  ref,
-) {
-  return <textarea ref={ref} className={cn(control, "py-2", className)} {...verbatim} {...props} />;
-});
+export function Textarea({ className, ...props }: ComponentProps<"textarea">) {
+  return <textarea className={cn(control, "py-2", className)} {...verbatim} {...props} />;
+}
 
 /** A native select, which phones and screen readers handle best. */
-export function Select({ className, ...props }: SelectHTMLAttributes<HTMLSelectElement>) {
+export function Select({ className, ...props }: ComponentProps<"select">) {
   return <select className={cn(control, "h-9 px-2", className)} {...props} />;
 }
 
-interface CheckboxProps extends InputHTMLAttributes<HTMLInputElement> {
+interface CheckboxProps extends ComponentProps<"input"> {
   label: ReactNode;
   hint?: ReactNode;
 }
@@ -58,7 +43,7 @@ interface FieldProps {
   error?: ReactNode;
   className?: string;
   /** One Input, Textarea or Select. */
-  children: ReactElement<InputHTMLAttributes<HTMLElement>>;
+  children: ReactElement<ComponentProps<"input">>;
 }
 
 /** A labelled form control with a hint or an error below it. */

@@ -1,7 +1,7 @@
-import { lazy, Suspense } from "react";
+import { type ComponentType, lazy, Suspense } from "react";
 
 // Not `onDemand`, which would download the library for every visitor, and fail the whole screen without it.
-const Drawing = lazy<(props: { text: string }) => JSX.Element>(async () => {
+const Drawing = lazy<ComponentType<{ text: string }>>(async () => {
   try {
     const { QRCodeSVG } = await import("qrcode.react");
     return { default: ({ text }) => <QRCodeSVG value={text} size={180} marginSize={4} aria-label="QR code" /> };

@@ -18,7 +18,7 @@ const TONES = { restarted: "success", stalled: "danger" } as const;
 export function RestartDialog({ app, onClose }: { app: App; onClose: () => void }) {
   const { name } = app;
   const [progress, setProgress] = useState<RestartLine>();
-  const following = useRef<AbortController>();
+  const following = useRef<AbortController>(undefined);
   const closeButton = useRef<HTMLButtonElement>(null);
   useEffect(() => () => following.current?.abort(), []);
 

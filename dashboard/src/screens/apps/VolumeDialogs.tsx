@@ -76,7 +76,7 @@ interface ProgressDialogProps {
 /** Confirm an operation on volumes and show its progress. */
 function ProgressDialog(props: ProgressDialogProps) {
   const [progress, setProgress] = useState<VolumeProgress>();
-  const following = useRef<AbortController>();
+  const following = useRef<AbortController>(undefined);
   const closeButton = useRef<HTMLButtonElement>(null);
   useEffect(() => () => following.current?.abort(), []);
 

@@ -1,5 +1,5 @@
 import { Download, SearchX } from "lucide-react";
-import type { FormEvent } from "react";
+import type { SubmitEvent } from "react";
 import { Link } from "wouter";
 import { create } from "zustand";
 
@@ -100,7 +100,7 @@ function About({ entry, installed }: { entry: CatalogEntry; installed: Installat
   return (
     <Card>
       <CardContent>
-        <Facts items={facts.filter(([, value]) => value)} />
+        <Facts items={facts.filter(([, value]) => Boolean(value))} />
       </CardContent>
     </Card>
   );
@@ -133,7 +133,7 @@ function InstallForm({ entry }: { entry: CatalogEntry }) {
     keep(more);
     install.reset();
   };
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void install.run();
   };

@@ -30,7 +30,7 @@ export function SignInCard({ installation }: { installation: Installation }) {
       <Card>
         <CardHeader title={`Sign in to ${title}`} />
         <CardContent className="flex flex-col gap-3">
-          <Facts items={facts.filter(([, value]) => value)} />
+          <Facts items={facts.filter(([, value]) => Boolean(value))} />
           {urlNote && (
             <p className="wrap-anywhere">
               <Sentence text={urlNote} />

@@ -7,7 +7,7 @@ import { readManifest } from "@sdk/source/manifest";
 import { COMPOSE_NAMES } from "@sdk/source/names";
 import { isEnvFile, select } from "@sdk/source/select";
 import { encodingOf } from "@sdk/source/text";
-import { binary, bytesOf, type Entry, type Folder, resolve } from "@sdk/source/tree";
+import { bytesOf, type Entry, type Folder, resolve } from "@sdk/source/tree";
 
 import { atThisNode, isLost, Progress, type Reporter, uploadSource } from "./deploy";
 import { parseEnv } from "./envFile";
@@ -51,7 +51,7 @@ export async function describeFolder(root: Folder, file: string, variables: stri
     if (!isRead || size > Math.min(room, isSettings ? room : OTHER_FILE_BYTES_MAX)) return;
     const bytes = await bytesOf(entry, size);
     room -= size;
-    binaries.set(path, btoa(binary(bytes)));
+    binaries.set(path, bytes.toBase64());
     if (isSettings) mentions += `\n${new TextDecoder(encodingOf(bytes)).decode(bytes)}`;
   };
   const isWanted = (path: string) => {

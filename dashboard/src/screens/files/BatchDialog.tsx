@@ -26,7 +26,7 @@ export function BatchDialog<T extends { key: string }>(props: BatchDialogProps<T
   const [failures, setFailures] = useState<Failure[]>([]);
   const [isRunning, setRunning] = useState(false);
   const succeeded = useRef(new Set<string>());
-  const controller = useRef<AbortController>();
+  const controller = useRef<AbortController>(undefined);
   useEffect(() => () => controller.current?.abort(), []);
 
   const run = async (signal: AbortSignal) => {

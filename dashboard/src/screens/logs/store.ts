@@ -122,7 +122,7 @@ export interface Filter {
 
 /** Return a pattern that finds the text literally, in any case. Splitting by it keeps the matches. */
 export function patternOf(text: string): RegExp | undefined {
-  return text ? new RegExp(`(${text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i") : undefined;
+  return text ? new RegExp(`(${RegExp.escape(text)})`, "i") : undefined;
 }
 
 /** Return the matching rows. Notices stay between them, because a missing line might have matched. */

@@ -175,7 +175,7 @@ function machineFacts(node: Node): [string, ReactNode][] {
     ["App address", mono(node.addresses.ingress)],
   ];
   return [
-    ...addresses.filter(([, value]) => value),
+    ...addresses.filter(([, value]) => Boolean(value)),
     ["Hardware", hardware.filter(Boolean).join(", ") || null],
     ["Free disk", node.disk_free_bytes === null ? null : formatBytes(node.disk_free_bytes)],
     ...hostedFacts(node),

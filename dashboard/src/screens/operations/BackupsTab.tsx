@@ -115,7 +115,7 @@ function ScheduleCard({ schedule, reload }: { schedule: BackupSchedule; reload: 
 
 /** Return a function that takes the schedule at the start of a run, and announces the end of that run. */
 function useOutcomeToast(schedule: BackupSchedule): (started: BackupSchedule) => void {
-  const before = useRef<BackupSchedule>();
+  const before = useRef<BackupSchedule>(undefined);
   useEffect(() => {
     const outcome = before.current && outcomeOf(before.current, schedule);
     if (!outcome) return;

@@ -89,7 +89,7 @@ export function startChange(project: string, about: Pick<Change, "kind" | "form"
 }
 
 function newJobId(): string {
-  return [...crypto.getRandomValues(new Uint8Array(6))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  return crypto.getRandomValues(new Uint8Array(6)).toHex();
 }
 
 /** The line has the way back only as a command. */

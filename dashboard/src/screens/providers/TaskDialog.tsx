@@ -1,4 +1,4 @@
-import { type FormEvent, type ReactNode, useEffect, useRef, useState } from "react";
+import { type ReactNode, type SubmitEvent, useEffect, useRef, useState } from "react";
 import { toast } from "sonner";
 
 import { asApiError } from "@/api/errors";
@@ -70,7 +70,7 @@ export function TaskDialog(props: TaskDialogProps) {
   };
   const canStart = task?.state !== "running" && task?.state !== "done";
   const canSubmit = canStart && (task !== undefined || (props.canSubmit ?? true)) && (!!instead || access.isComplete);
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (canSubmit) void start.run();
   };

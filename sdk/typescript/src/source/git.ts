@@ -111,5 +111,5 @@ export async function hashOf(content: string | Bytes): Promise<string> {
 }
 
 export function idOf(bytes: Uint8Array): string {
-  return Array.from(bytes.subarray(0, 8), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return bytes.subarray(0, 8).toHex();
 }

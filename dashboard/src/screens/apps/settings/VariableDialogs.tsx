@@ -1,6 +1,6 @@
 /** Dialogs that add variables to an app's draft. They send nothing. */
 
-import { type FormEvent, type ReactNode, useMemo, useState } from "react";
+import { type ReactNode, type SubmitEvent, useMemo, useState } from "react";
 
 import { ProblemAlert } from "@/components/states";
 import { Alert } from "@/components/ui/alert";
@@ -118,7 +118,7 @@ interface FormDialogProps {
 }
 
 function FormDialog({ title, submitLabel, canSubmit, onSubmit, onClose, children }: FormDialogProps) {
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (canSubmit) onSubmit();
   };

@@ -33,7 +33,7 @@ interface Props {
 /** A shell on a replica. It ends when this is unmounted. */
 export function TerminalView({ target, forScreenReader, onProgress }: Props) {
   const element = useRef<HTMLDivElement>(null);
-  const shown = useRef<Terminal>();
+  const shown = useRef<Terminal>(undefined);
   useEffect(() => {
     const terminal = new Terminal({
       fontFamily: "ui-monospace, monospace",

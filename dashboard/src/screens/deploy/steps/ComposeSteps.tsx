@@ -1,7 +1,7 @@
 /** The review and the progress of a compose project's deploy. */
 
 import { Rocket } from "lucide-react";
-import type { FormEvent } from "react";
+import type { SubmitEvent } from "react";
 import { Link } from "wouter";
 
 import { ActionButton } from "@/components/actions";
@@ -39,7 +39,7 @@ export function ComposeReview({ project, compose: { options, planned } }: { proj
   const change = (more: Partial<ComposeOptions>) =>
     dispatch({ type: "composed", compose: { options: { ...options, ...more } } });
   const answer = (more: Partial<ComposeOptions>) => void planProject({ ...options, ...more });
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (!planned) answer({});
   };

@@ -1,5 +1,5 @@
 import { LoaderCircle } from "lucide-react";
-import { type ChangeEvent, type FormEvent, useState } from "react";
+import { type ChangeEvent, type SubmitEvent, useState } from "react";
 import { Link } from "wouter";
 
 import { api, call } from "@/api/client";
@@ -34,7 +34,7 @@ export function GitCard({ target }: { target: string | null }) {
     value: typed[key],
     onChange: (event: ChangeEvent<HTMLInputElement>) => change({ [key]: event.target.value }),
   });
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (!env.file) return;
     void deployRepository(form, isSsh(url) ? "" : token.trim(), env.file.values);

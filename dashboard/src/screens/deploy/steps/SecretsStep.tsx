@@ -1,5 +1,5 @@
 import { ClipboardPaste, FileInput, Plus, X } from "lucide-react";
-import { type ClipboardEvent, type FormEvent, type InputHTMLAttributes, useEffect, useRef, useState } from "react";
+import { type ClipboardEvent, type InputHTMLAttributes, type SubmitEvent, useEffect, useRef, useState } from "react";
 
 import { type ApiError, asApiError, localError } from "@/api/errors";
 import { ActionButton } from "@/components/actions";
@@ -24,7 +24,7 @@ function change(secretsChange: SecretsChange): void {
 export function SecretsStep({ project, checked }: { project: Project; checked: Checked }) {
   const { busy, error, secrets } = useWizard();
   const [isPasting, setPasting] = useState(false);
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void planDeploy();
   };
@@ -199,7 +199,7 @@ function SecretInput({ value, onValue, ...props }: SecretInputProps) {
 
 function PasteDialog({ onClose }: { onClose: () => void }) {
   const [error, setError] = useState<ApiError>();
-  const submit = (event: FormEvent<HTMLFormElement>) => {
+  const submit = (event: SubmitEvent<HTMLFormElement>) => {
     event.preventDefault();
     try {
       const env = parseEnv(event.currentTarget.querySelector("textarea")?.value ?? "", "pasted text");

@@ -1,4 +1,4 @@
-import { type FormEvent, useEffect, useMemo, useRef, useState } from "react";
+import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
 import { Link } from "wouter";
 
 import type { ApiError } from "@/api/errors";
@@ -34,7 +34,7 @@ export function SettingsStep({ project, draft }: { project: Project; draft: Draf
   const isYaml = wantsYaml || !manifest;
   const existing = useLive("apps").data?.apps.find((app) => app.name === manifest?.value("name"));
 
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void confirmSettings();
   };

@@ -1,5 +1,5 @@
 import { FileArchive, FolderOpen, FolderUp, LoaderCircle } from "lucide-react";
-import { type ChangeEvent, type FormEvent, useEffect, useRef, useState } from "react";
+import { type ChangeEvent, type SubmitEvent, useEffect, useRef, useState } from "react";
 import { toast } from "sonner";
 
 import { ActionButton, useBlocked } from "@/components/actions";
@@ -95,7 +95,7 @@ export function SourceStep() {
 
 function ImageCard({ isBusy }: { isBusy: boolean }) {
   const [image, setImage] = useState("");
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     void openImage(image.trim());
   };

@@ -1,4 +1,4 @@
-import { type FormEvent, useState } from "react";
+import { type SubmitEvent, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useAction } from "@/api/hooks";
@@ -99,7 +99,7 @@ function InviteForm({ onCreated, onClose }: { onCreated: (created: Created) => v
     onCreated({ invite: await call(api.POST("/v1/invites", { body })), uses });
   });
   const canSubmit = uses !== undefined && !labelProblem(rows);
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (canSubmit) void create.run(uses);
   };

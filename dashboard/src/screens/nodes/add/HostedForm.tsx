@@ -1,4 +1,4 @@
-import type { ChangeEvent, FormEvent } from "react";
+import type { ChangeEvent, SubmitEvent } from "react";
 
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
@@ -38,7 +38,7 @@ function Form({ draft, onChange, onSubmit, onClose, hosts }: FormProps & { hosts
   const request = hostedRequest(draft, provider, taken);
   const problem = nameProblem(draft.name, nodes);
   const canSubmit = !problem && (draft.source === "" || draft[draft.source] !== "");
-  const submit = (event: FormEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     if (canSubmit) onSubmit(request);
   };

@@ -4,12 +4,12 @@ import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror
 import { Compartment, EditorState } from "@codemirror/state";
 import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
-import { type MutableRefObject, useEffect, useRef } from "react";
+import { type RefObject, useEffect, useRef } from "react";
 
 import type { NamedTable } from "@/screens/sql/database";
 import { sqlLanguage } from "@/screens/sql/editor/completion";
 
-export type EditorRef = MutableRefObject<EditorView | null>;
+export type EditorRef = RefObject<EditorView | null>;
 
 const color = (name: string) => `var(--color-${name})`;
 const MARKED = "var(--color-accent-soft)";

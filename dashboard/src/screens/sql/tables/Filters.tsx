@@ -1,5 +1,5 @@
 import { X } from "lucide-react";
-import { type FormEvent, useState } from "react";
+import { type SubmitEvent, useState } from "react";
 
 import { Button } from "@/components/ui/button";
 import { Input, Select } from "@/components/ui/input";
@@ -14,7 +14,7 @@ interface FiltersProps {
 /** A form that adds a condition, and the conditions that apply. A row must meet all of them. */
 export function Filters({ columns, filters, onChange }: FiltersProps) {
   const [draft, setDraft] = useState<Filter>({ column: columns[0]?.name ?? "", operator: "=", value: "" });
-  const add = (event: FormEvent) => {
+  const add = (event: SubmitEvent) => {
     event.preventDefault();
     onChange([...filters, draft]);
     setDraft({ ...draft, value: "" });

@@ -54,7 +54,6 @@ postgres: setup ## download PostgreSQL from conda-forge for the tests of the man
 	@$(BIN)/python -m tests.tools.postgres_mirror
 
 $(NODE_STAMP): dashboard/package-lock.json
-	@command -v npm >/dev/null || sh tests/system-packages.sh lint
 	@command -v npm >/dev/null || { echo "the dashboard's tools need Node.js 26 or later, with npm"; exit 1; }
 	$(NPM) ci --no-audit --no-fund --no-update-notifier --ignore-scripts
 	@touch $@

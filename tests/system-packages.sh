@@ -1,34 +1,30 @@
 #!/bin/sh
-# Installs the Debian 12 or 13 packages that `make lint`, `integration`, `nightly` or `soak` needs; the argument names
+# Installs the Debian 12 or 13 packages that `make integration`, `nightly` or `soak` needs; the argument names
 # the target. Without root, or with SKIP_PACKAGES=1, it only lists what is missing, and the tests that need it skip.
 # The tests start their own servers, so a new package's services are neither started nor enabled. No setting of the
 # machine is changed for that: the packages' scripts find without-services.sh first on their PATH.
 set -u
 target=${1-integration}
 case $target in
-    lint | integration | nightly | soak) ;;
-    *) echo "usage: $0 lint|integration|nightly|soak" >&2 && exit 2 ;;
+    integration | nightly | soak) ;;
+    *) echo "usage: $0 integration|nightly|soak" >&2 && exit 2 ;;
 esac
 wanted=""
 if [ "$target" = soak ]; then
     # An arm64 machine, for tests/acceptance/test_arm64.py. The rest is the same as for nightly.
     wanted="qemu-system-arm mmdebstrap kmod cpio" target=nightly
 fi
-if [ "$target" = lint ]; then
-    command -v npm >/dev/null 2>&1 || wanted="npm"
-else
-    wanted="$wanted git bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools"
-    wanted="$wanted openssh-client libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb"
-    wanted="$wanted curl nginx tinyproxy-bin coturn varnish knot dnsmasq-base"
-    # Containers, and a registry and a small image for their tests.
-    wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
-    wanted="$wanted keepalived openssh-server"
-    # A sandboxed app sees only the programs under /usr.
-    [ -x /usr/bin/npm ] || wanted="$wanted npm"
-    [ -x /usr/bin/javac ] || wanted="$wanted default-jdk-headless"
-    # The server's package is named after its version, which differs between releases of Debian.
-    ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || wanted="$wanted postgresql"
-fi
+wanted="$wanted git bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools"
+wanted="$wanted openssh-client libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb"
+wanted="$wanted curl nginx tinyproxy-bin coturn varnish knot dnsmasq-base"
+# Containers, and a registry and a small image for their tests.
+wanted="$wanted buildah skopeo runc slirp4netns uidmap catatonit netavark docker-registry busybox-static"
+wanted="$wanted keepalived openssh-server"
+# For the apps that tests deploy, which see only the programs under /usr. The project's own tools need Node.js 26.
+[ -x /usr/bin/npm ] || wanted="$wanted npm"
+[ -x /usr/bin/javac ] || wanted="$wanted default-jdk-headless"
+# The server's package is named after its version, which differs between releases of Debian.
+ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || wanted="$wanted postgresql"
 if [ "$target" = nightly ]; then
     wanted="$wanted podman aardvark-dns debootstrap ruby-activerecord ruby-railties ruby-pg redis-server"
     # A virtual machine with systemd, for tests/acceptance/test_systemd.py.

@@ -26,7 +26,7 @@ jobs:
           python -m pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist .
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - name: Build the SDKs
         run: |
           python -m pip wheel --no-index --no-deps --no-build-isolation --wheel-dir dist ./sdk/python

@@ -26,7 +26,7 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - run: make lint PYTHON=python
 
   # As a newcomer runs it: without root or git history.

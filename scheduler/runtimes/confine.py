@@ -22,6 +22,7 @@ environment). It imports nothing from the project, because only this file is mou
     scoped        use Landlock scoping to deny abstract unix sockets and signals outside the sandbox
     seccomp       "base", or "no-unix" to deny unix sockets too, if the path of the daemon's socket is reachable
     no_sysv_shm   deny System V shared memory, if the app shares its user and IPC namespace with others
+    no_openat2    make `openat2` seem missing, because seccomp cannot read the mode that it gives a new file
     listen_at     allow binding only this TCP port and ephemeral ones, and connecting only through `connect`
     sockets_fd    send the seccomp listener over this socket, so that `shim_sockets.py` creates the internet sockets
     own_ports     pass `bind` calls to the shim too
@@ -119,6 +120,7 @@ MACHINES: dict[str, tuple[int, dict[str, int]]] = {
 }  # fmt: skip
 """Audit architecture and system call numbers; calls of 424 and above have one number everywhere."""
 
+OPENAT2 = 437
 SAME_EVERYWHERE = {
     "io_uring_setup": 425, "open_tree": 428, "move_mount": 429, "fsopen": 430, "fsmount": 432, "clone3": 435,
     "mount_setattr": 442, "pidfd_getfd": 438,
@@ -166,6 +168,7 @@ def main() -> None:
             sockets_fd=options.get("sockets_fd"),
             supervised="listen_at" in options,
             no_sysv_shm=options.get("no_sysv_shm", False),
+            no_openat2=options.get("no_openat2", False),
             own_ports=options.get("own_ports", False),
             datagrams=options.get("datagrams", False),
             held_modes=options.get("held_modes", ()),
@@ -443,6 +446,7 @@ def restrict_calls(
     sockets_fd: int | None,
     supervised: bool,
     no_sysv_shm: bool,
+    no_openat2: bool,
     own_ports: bool,
     datagrams: bool,
     held_modes: tuple[tuple[int, int], ...],
@@ -459,6 +463,7 @@ def restrict_calls(
         brokered=sockets_fd is not None,
         supervised=supervised,
         no_sysv_shm=no_sysv_shm,
+        no_openat2=no_openat2,
         own_ports=own_ports,
         datagrams=datagrams,
         held_modes=held_modes,
@@ -490,6 +495,7 @@ def filter_program(
     brokered: bool,
     supervised: bool,
     no_sysv_shm: bool,
+    no_openat2: bool = False,
     permitted: tuple[str, ...] = (),
     own_ports: bool = False,
     datagrams: bool = False,
@@ -508,6 +514,8 @@ def filter_program(
     for name, number in {**numbers, **SAME_EVERYWHERE}.items():
         if name not in conditional:
             steps += [(equal, 0, 1, number), (give, 0, 0, absent if name == "clone3" else deny)]
+    if no_openat2:
+        steps += [(equal, 0, 1, OPENAT2), (give, 0, 0, absent)]
     # The low half of each argument is enough: the kernel itself takes these as 32-bit values.
     for request in (TIOCSTI, TIOCLINUX):
         steps += [(equal, 0, 4, numbers["ioctl"]), (load, 0, 0, 24), (equal, 0, 1, request), (give, 0, 0, deny)]

@@ -276,7 +276,7 @@ class Sandbox:
                 outer: dict[str, Any] = {"death_signal": 9, "umask": 0o022, **expendable}
                 outer |= {"close_from": SOCKETS_FD + 1, "cgroups": groups}
                 python = str(self.interpreter.path)
-                inner |= {"scoped": self.scoped, "sticky": [TMP, SHM]}
+                inner |= {"scoped": self.scoped, "sticky": [TMP, SHM], "no_openat2": bool(launch.folders)}
                 inner["seccomp"] = "base" if self.scoped or self.own_network or not self.brokered else "no-unix"
                 return [
                     *_confine(self.shim_python, confine.__file__, outer),

@@ -19,6 +19,7 @@ from scheduler.containers.layers import layer_folders
 from scheduler.containers.oci import capabilities
 from scheduler.containers.requirements import ID_COUNT
 from scheduler.runtimes import confine
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.shares import owners
 from scheduler.shares.access import PLAN_NAME, FoundFolder
 from scheduler.shares.setuid_filter import filter_steps
@@ -44,10 +45,9 @@ def mounter_command(launch: Launch, sandbox: Sandbox) -> list[str]:
     if machine not in confine.MACHINES:
         raise FailedError(f"shared folders are not supported on {machine}")
     architecture, numbers = confine.MACHINES[machine]
-    guard: dict[str, Any] = {
-        "filter": confine.pack_program(filter_steps(machine, architecture, has_shim=sandbox.brokered)).hex(),
-        "call": numbers["seccomp"],
-    }
+    is_bubblewrap = sandbox.rung is SandboxLevel.BUBBLEWRAP
+    steps = filter_steps(machine, architecture, has_shim=sandbox.brokered, for_bubblewrap=is_bubblewrap)
+    guard: dict[str, Any] = {"filter": confine.pack_program(steps).hex(), "call": numbers["seccomp"]}
     guard |= {"landlock": False, "brokered": False}
     folders = [
         _planned(each, None if user is None else owners.for_process(each.owner, user)) for each in launch.folders
@@ -107,7 +107,7 @@ def _owner_guard(launch: Launch, run: ContainerRun, accounts: set[str]) -> dict[
 
 def _planned(folder: FoundFolder, ids: dict[str, owners.Rows] | None) -> dict[str, Any]:
     place = {"source": folder.source, "target": folder.target, "identity": folder.identity}
-    return place | {"writable": folder.writable, "ids": ids, "note": folder.note}
+    return place | {"writable": folder.writable, "ids": ids}
 
 
 def _uid(user: str, passwd: str) -> int:

@@ -78,18 +78,22 @@ def without_chown_to(profile: dict[str, Any], uid: int) -> dict[str, Any]:
     return profile | {"syscalls": [rule for rule in rules if rule["names"]]}
 
 
-def filter_steps(machine: str, architecture: int, *, has_shim: bool = False) -> list[tuple[int, int, int, int]]:
+def filter_steps(
+    machine: str, architecture: int, *, has_shim: bool = False, for_bubblewrap: bool = False
+) -> list[tuple[int, int, int, int]]:
     """Return the rule as BPF steps, in the form of `confine.filter_program`.
 
     Args:
         has_shim: Hold `chmod` for the listener of the filter that `confine.py` adds. Without one, the call fails.
+        for_bubblewrap: Allow `openat2`, which bubblewrap needs from 0.12 on. `confine.py` then hides it from the app.
     """
     load, equal, at_least, any_bit, give = 0x20, 0x15, 0x35, 0x45, 0x06
     allow, kill, deny, absent = 0x7FFF0000, 0x80000000, 0x50000 | EPERM, 0x50000 | ENOSYS
     steps = [(load, 0, 0, 4), (equal, 1, 0, architecture), (give, 0, 0, kill), (load, 0, 0, 0)]
     steps += [(at_least, 0, 1, 0x40000000), (give, 0, 0, deny)]  # the x32 table has other numbers
-    for opaque in OPAQUE.values():
-        steps += [(equal, 0, 1, opaque), (give, 0, 0, absent)]
+    for name, opaque in OPAQUE.items():
+        if name != "openat2" or not for_bubblewrap:
+            steps += [(equal, 0, 1, opaque), (give, 0, 0, absent)]
     for name, (flags, mode, on_x86, on_arm) in CALLS.items():
         action = 0x7FC00000 if has_shim and "chmod" in name else deny
         if (number := on_x86 if machine == "x86_64" else on_arm) is not None:

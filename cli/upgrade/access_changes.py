@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -14,6 +15,8 @@ from mesh.home_names import is_home_name
 
 PRIVATE_BY_DEFAULT = 31
 """The feature level of the release that changes access."""
+
+SHARES_LEVEL = 30
 
 Get = Callable[[str], Any]
 """Returns an old node's answer to a GET request for a path."""
@@ -44,6 +47,10 @@ def access_changes(machines: Sequence[Machine], source: Source) -> list[str]:
         notices += database_changes(get, query, pending[0].level)
     except FailedError as error:
         notices.append(f"cannot tell which logins keep full access to a database: {error}")
+    try:
+        notices += closed_files(get) if pending[0].level >= SHARES_LEVEL else []
+    except FailedError as error:
+        notices.append(f"cannot tell which apps will no longer read root's private files: {error}")
     return [one_line(notice) for notice in notices]
 
 
@@ -95,6 +102,17 @@ def closed_domains(get: Get) -> list[str]:
             "that app at its domains; to keep them open, delete that line and deploy"
         )
     return notices
+
+
+def closed_files(get: Get) -> list[str]:
+    """Name the apps of each read-only share, and the command that lets them go on reading root's private files."""
+    return [
+        f"{', '.join(share['apps'])} will no longer read the files in {share['path']} that only root may read, if "
+        f"{share['node']} runs as root and others may open that folder; to allow it, run "
+        f"`find {shlex.quote(share['path'])} -user root ! -perm -o=r -exec chown 65533:65533 {{}} +` on {share['node']}"
+        for share in get("/v1/folders")["shares"]
+        if share["apps"] and not share["writable"]
+    ]
 
 
 def _has_unchosen_node(status: Document, apps: Sequence[Document]) -> bool:

@@ -5,11 +5,9 @@ from __future__ import annotations
 import errno
 import json
 import os
-import shlex
 import stat
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 
 import trio
@@ -31,7 +29,6 @@ ANSWER_S = 30.0
 """A sleeping disk needs some seconds, and an absent NFS server never answers."""
 
 RETRY_S, WATCH_S = 2.0, 5.0
-ENTRIES_CHECKED = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +40,6 @@ class FoundFolder:
     writable: bool
     identity: tuple[int, int]  # its device and inode
     owner: tuple[int, int]  # the uid and gid that the app acts as there
-    note: str = ""  # for the app's log
 
 
 async def find_folders(home: Path, folders: Sequence[HostFolder]) -> tuple[FoundFolder, ...]:
@@ -111,28 +107,23 @@ def _find(folder: HostFolder, shares: Sequence[Share], *, create: bool) -> Found
     if not stat.S_ISDIR(status.st_mode) and not stat.S_ISREG(status.st_mode):
         raise UnavailableError(f"{source} is neither a folder nor a regular file")
     writable = share.writable and not folder.read_only
-    note = _root_files_note(source) if create and writable and owner[0] == ROOT_STAND_IN else ""
-    return FoundFolder(source, folder.path, writable, (status.st_dev, status.st_ino), owner, note)
+    return FoundFolder(source, folder.path, writable, (status.st_dev, status.st_ino), owner)
 
 
 def _status(share: Share, source: str, *, create: bool) -> tuple[os.stat_result, tuple[int, int]]:
     """Return the status of a path in a share, and the uid and gid that an app acts as there.
 
-    That is root only where it unlocks nothing more than the owner has shared: on a file system without owners, and in
-    a read-only share that nobody else may open.
+    That is root only where the owner has given root's files to apps: in a writable share, whose files they may have
+    made, in a read-only share that nobody else may open, and on a file system without owners.
     """
     fd = open_without_links(share.path)
     try:
-        if create:
-            _take_from_root(fd)
-        keeps_root = not share.writable and _is_only_for_root(os.fstat(fd))
+        keeps_root = share.writable or _is_only_for_root(os.fstat(fd))
         for name in filter(None, source.removeprefix(share.path).split("/")):
             if create and not os.access(name, os.F_OK, dir_fd=fd, follow_symlinks=False):
                 _make_folder(fd, name)
             parent, fd = fd, open_without_links(name, fd)
             os.close(parent)
-        if create and not _is_only_for_root(os.fstat(fd)):
-            _take_from_root(fd)
         status = os.fstat(fd)
     finally:
         os.close(fd)
@@ -143,27 +134,6 @@ def _status(share: Share, source: str, *, create: bool) -> tuple[os.stat_result,
 
 def _is_only_for_root(status: os.stat_result) -> bool:
     return status.st_uid == 0 and not status.st_mode & stat.S_IROTH
-
-
-def _take_from_root(fd: int) -> None:
-    """Give a folder or file of root's to the user that stands in for root. What it holds stays root's."""
-    status = os.fstat(fd)
-    if os.geteuid() == 0 and status.st_uid == 0:
-        with suppress(OSError):  # FAT has no owners, and NFS may refuse; the app's log says if it cannot write
-            os.chown(f"/proc/self/fd/{fd}", ROOT_STAND_IN, status.st_gid or ROOT_STAND_IN)
-
-
-def _root_files_note(source: str) -> str:
-    """Explain why an app cannot change a folder, or one of its first entries, if that is root's."""
-    paths = [source]
-    with suppress(OSError), os.scandir(source) as entries:  # it may be a file
-        paths += [entry.path for entry in islice(entries, ENTRIES_CHECKED) if entry.name != "lost+found"]
-    for path in paths:
-        with suppress(FileNotFoundError):
-            if os.lstat(path).st_uid == 0:
-                cure = f"to allow it, run `chown -R {ROOT_STAND_IN}:{ROOT_STAND_IN} {shlex.quote(path)}`"
-                return f"the app cannot change {path}, because that belongs to the machine's root; {cure}"
-    return ""
 
 
 def _make_folder(parent: int, name: str) -> None:

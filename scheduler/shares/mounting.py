@@ -56,8 +56,6 @@ def detached_mount(folder: dict[str, Any]) -> int:
     except OSError as error:
         why = "shared folders need Linux 5.12 or later" if error.errno == errno.ENOSYS else error.strerror
         raise LaunchError(f"cannot mount {source}: {why}") from error
-    if note := folder.get("note"):
-        os.write(2, f"freecloud: {note}\n".encode(errors="replace"))
     if folder["ids"] and (why := _map_owners(tree, folder["ids"])):
         effect = "so the app has only the rights of other users there"
         os.write(2, f"freecloud: cannot map the owners of {source} ({why}), {effect}\n".encode(errors="replace"))

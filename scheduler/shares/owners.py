@@ -14,7 +14,7 @@ Rows = list[tuple[int, int, int]]
 IDS_END = (1 << 32) - 1
 
 ROOT_STAND_IN = 65533
-"""The user and group that apps act as in a folder of root's. Distributions give this id to no account."""
+"""The user and group that apps act as in a read-only share of root's. Distributions give this id to no account."""
 
 
 def for_process(owner: tuple[int, int], user: int) -> dict[str, Rows]:
@@ -27,7 +27,7 @@ def for_container(owner: tuple[int, int], root_id: int, used: Collection[int], *
 
     In a writable folder, that root acts as the owner. If the container has a user with the owner's id, as with
     PUID=1000, then that user is the owner. Root then has an id that no account has, as it does in a read-only folder.
-    It can still use the files of all users but the machine's root.
+    It can still use the files of all users but the machine's root. If the owner is root, all ids are as under Docker.
 
     Args:
         owner: The folder's uid and gid.
@@ -35,13 +35,15 @@ def for_container(owner: tuple[int, int], root_id: int, used: Collection[int], *
         used: The ids of the container's users.
     """
     uid, gid = owner
-    is_root_owner = writable and (uid == ROOT_STAND_IN or uid not in used)
+    is_root_owner = writable and uid not in used
 
     def rows(own: int) -> Rows:
         others = [(1, root_id + 1, ID_COUNT - 1)]
+        if uid == 0 and own < ID_COUNT:
+            return [(0, root_id, 1), *others]
         if own >= ID_COUNT or own == 0:
             return [(own, root_id, 1), *others]
-        if not is_root_owner or uid == 0:
+        if not is_root_owner:
             return [(root_id, root_id, 1), *others]
         around = [(1, root_id + 1, own - 1), (own + 1, root_id + own + 1, ID_COUNT - own - 1)]
         return [(own, root_id, 1), (root_id + own, root_id + own, 1), *(row for row in around if row[2])]

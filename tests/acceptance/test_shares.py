@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pty
 import shutil
@@ -170,29 +171,33 @@ def test_a_process_and_a_container_use_the_real_folders_and_leave_them_as_they_w
 
 
 @pytest.mark.parametrize("kind", ["container", pytest.param("process", marks=pytest.mark.nightly)])
-def test_an_app_is_not_the_machines_root_in_a_folder_of_roots(node: Daemon, tmp_path: Path, kind: str) -> None:
-    media, files = (write(tmp_path / name, {"song": "la", "key": "private"}, owner=0) for name in ("media", "files"))
-    for folder in (media, files):
-        folder.chmod(0o755)
-        (folder / "song").chmod(0o644)
-        (folder / "key").chmod(0o640)
+def test_an_app_owns_the_files_of_roots_writable_share_and_no_others(node: Daemon, tmp_path: Path, kind: str) -> None:
+    media = write(tmp_path / "media", {"song": "la", "key": "private"}, owner=0)
+    files = write(tmp_path / "files", {"db/rows": "old\n"}, owner=0)  # as an app of 0.3.0 has left them
+    modes = {media: 0o755, media / "song": 0o644, media / "key": 0o640}
+    for path, mode in (modes | {files: 0o755, files / "db": 0o700, files / "db/rows": 0o600}).items():
+        path.chmod(mode)
+    os.chown(files, 0, 100)
     run(node, "shares", "add", str(media))
     run(node, "shares", "add", str(files), "--writable")
     start, inside = ("image: box:1\n", "/") if kind == "container" else (SERVER, "")
     deploy(node, tmp_path / "web", f"name: web\n{start}folders: {{{inside}media: {media}, {inside}files: {files}}}\n")
-    refused_steps = ["cat media/key", "cat files/key", "chmod 666 files/song", "chmod u+s files/new"]
-    done = shell(node, "web", "; ".join([f"cd {inside or '.'}; cp media/song files/new", *refused_steps, "true"]))
-    assert done.out == ""
-    made = (files / "new").stat()
-    assert ((files / "new").read_text(), made.st_uid, made.st_gid, made.st_mode & stat.S_ISUID) == (
-        "la",
-        65533,
-        65533,
-        0,
-    )
-    assert shell(node, "web", f"echo more >> {inside}files/song").status != 0
-    assert (stat.S_IMODE((files / "song").stat().st_mode), media.stat().st_uid) == (0o644, 0)
-    assert "belongs to the machine's root; to allow it, run `chown" in run(node, "apps", "logs", "web").out
+    steps = "cp media/song files/new && echo new >> files/db/rows && chmod 750 files/db && cat files/db/rows"
+    attempts = {
+        "cat media/key": "Permission denied",
+        "chmod u+s files/new": "Operation not permitted",
+        "mknod files/disk b 7 0": "Operation not permitted",
+    }
+    done = shell(node, "web", "; ".join([f"cd {inside or '.'}", steps, *attempts, "true"]))
+    errors = [line.rpartition(": ")[2] for line in done.err.splitlines()]
+    assert (done.out, errors) == ("old\nnew\n", [*attempts.values()])
+    assert ((files / "new").read_text(), (files / "new").stat().st_mode & stat.S_ISUID) == ("la", 0)
+    assert {path.stat().st_uid for path in (media, files, *files.rglob("*"))} == {0}
+    os.chown(media / "key", 65533, 65533)  # the step that an upgrade names
+    assert shell(node, "web", f"cat {inside}media/key").out == "private"
+    if kind == "process":  # bubblewrap needs openat2, with which the app could create a setuid file
+        call = "import ctypes; ctypes.CDLL(None, use_errno=True).syscall(437, 0, 0, 0, 0); print(ctypes.get_errno())"
+        assert run(node, "apps", "exec", "web", "--", "python", "-c", call).out == f"{errno.ENOSYS}\n"
 
 
 @pytest.mark.nightly

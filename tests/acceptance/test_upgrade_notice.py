@@ -9,7 +9,7 @@ import pytest
 
 from bench.meshes import scratch
 from cli.ssh.remote.daemons import Daemon as RemoteDaemon
-from cli.upgrade.access_changes import closed_apps, closed_domains
+from cli.upgrade.access_changes import closed_apps, closed_domains, closed_files
 from cli.upgrade.database_changes import database_changes
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.engine import engine_in
@@ -61,6 +61,18 @@ def test_it_names_the_domains_that_close(node: Daemon) -> None:
     assert node.run("apps", "set", "wiki", "public=false").status == 0
     (stored,) = closed_domains(node.client.get)
     assert "reach wiki at wiki.example.com, wiki.home.arpa;" in stored
+
+
+def test_it_names_the_apps_of_read_only_shares(node: Daemon, tmp_path: Path) -> None:
+    for name, flags in (("media", ()), ("files", ("--writable",))):
+        (tmp_path / name).mkdir()
+        assert node.run("shares", "add", str(tmp_path / name), *flags).status == 0
+        (source := tmp_path / f"of-{name}").mkdir()
+        idle = "command: sleep 1000\nkind: worker\nreplicas: 0"
+        (source / "app.yaml").write_text(f"name: of-{name}\n{idle}\nfolders: {{data: {tmp_path / name}}}\n")
+        assert node.run("deploy", str(source)).status == 0
+    (notice,) = closed_files(node.client.get)
+    assert notice.startswith("of-media will no longer read") and f"`find {tmp_path}/media -user root" in notice
 
 
 def test_it_names_the_roles_whose_connect_becomes_all(node: Daemon, tmp_path: Path) -> None:

@@ -164,28 +164,29 @@ async def test_no_link_is_followed_and_nothing_is_created_without_the_disk(home:
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs files of root's")
 @pytest.mark.parametrize(
-    ("writable", "mode", "source", "acts_as", "given_away"),
+    ("writable", "mode", "source", "acts_as"),
     [
-        (True, 0o755, "", 65533, ["files"]),
-        (True, 0o700, "/new", 65533, ["files", "new"]),
-        (True, 0o755, "/inner", 65533, ["files", "inner"]),
-        (True, 0o755, "/closed", 65533, ["files"]),
-        (False, 0o755, "", 65533, []),
-        (False, 0o755, "/closed", 65533, []),
-        (False, 0o700, "", 0, []),
+        (True, 0o755, "", 0),
+        (True, 0o700, "/new", 0),
+        (True, 0o755, "/inner", 0),
+        (True, 0o755, "/closed", 0),
+        (False, 0o755, "", 65533),
+        (False, 0o755, "/closed", 65533),
+        (False, 0o700, "", 0),
     ],
 )
-async def test_an_app_acts_as_root_only_to_read_a_share_that_is_closed_to_others(
-    home: Path, tmp_path: Path, writable: bool, mode: int, source: str, acts_as: int, given_away: list[str]
+@pytest.mark.parametrize("read_only", [False, True])
+async def test_an_app_owns_roots_files_only_in_a_writable_or_closed_share_and_no_owner_changes(
+    home: Path, tmp_path: Path, writable: bool, mode: int, source: str, acts_as: int, read_only: bool
 ) -> None:
     files = tmp_path / "files"
     (files / "closed").mkdir(mode=0o700)
     (files / "inner").chmod(0o755)
     files.chmod(mode)
     add_share(home, Share(str(files), writable=writable))
-    [found] = await find_folders(home, [HostFolder("data", f"{files}{source}")])
+    [found] = await find_folders(home, [HostFolder("data", f"{files}{source}", read_only=read_only)])
     assert found.owner == (acts_as, acts_as)
-    assert [path.name for path in (files, *files.iterdir()) if path.stat().st_uid] == given_away
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in (files, *files.iterdir())} == {(0, 0)}
 
 
 @pytest.mark.parametrize("swapped", ["files", "files/inner"])
@@ -243,7 +244,7 @@ def test_every_call_that_could_make_a_setuid_file_is_refused(tmp_path: Path) -> 
         (1000, (), True, {0: 1000, 1000: BASE + 1000, 999: 999}),
         (1000, (1000,), True, {0: BASE, 1000: 1000, 999: 999}),
         (1000, (), False, {0: BASE, 1000: 1000}),
-        (owners.ROOT_STAND_IN, range(65536), True, {0: owners.ROOT_STAND_IN, 1000: 1000}),
+        (owners.ROOT_STAND_IN, range(65536), False, {0: BASE, 1000: 1000}),
         (0, (0,), True, {0: 0, 1000: 1000}),
         (1, (), True, {0: 1, 65535: 65535}),
         (65535, (), True, {0: 65535, 1: 1}),

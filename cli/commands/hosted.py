@@ -109,7 +109,7 @@ def _add_ssh_flags(group: Any) -> None:
     group.add_argument("--ssh-identity", metavar="FILE", help="private key to log in with")
     group.add_argument("--ssh-config", metavar="FILE", help="SSH configuration to use instead of ~/.ssh/config")
     group.add_argument("--remote-home", metavar="DIR", help="state directory on that machine")
-    group.add_argument("--remote-python", metavar="PATH", help="Python 3.11 to 3.14 on that machine")
+    group.add_argument("--remote-python", metavar="PATH", help="Python 3.14 on that machine")
     group.add_argument("--no-service", action="store_true", help="run in the background without adding a systemd unit")
     group.add_argument("--untrusted", action="store_true", help="add an untrusted node; see `freecloud invite`")
     group.add_argument("--listen", metavar="HOST:PORT", help="its mesh address (default: on its route to this node)")

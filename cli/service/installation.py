@@ -178,6 +178,6 @@ def check_selinux(python: str) -> None:
                     f"SELinux keeps a system service from starting {python}",
                     why=f"it has the type {kind}, as files in a home folder do",
                     hint="install freecloud outside the home, with `PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin "
-                    "pipx install .`, or run this command as a user other than root",
+                    "pipx install --python /usr/bin/python3.14 .`, or run this command as a user other than root",
                     code="service.selinux",
                 )

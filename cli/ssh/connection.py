@@ -14,7 +14,6 @@ import secrets
 import shlex
 import shutil
 import subprocess
-import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -37,6 +36,7 @@ STEP_S = 3900.0
 EXIT_S = 10.0
 SSH_FAILED = 255
 AGAIN = "run the same command again to finish"
+UNSUITABLE = "ssh.unsuitable"
 REFUSALS = ("home.foreign", "fenced")
 
 SSH_OPTIONS = (
@@ -54,15 +54,33 @@ for name, source in json.loads(sys.stdin.buffer.readline()):
 module.serve(sys.argv[1])
 """
 
+PYTHON = "3.14"
+PYTHON_PLACES = (
+    f"/usr/bin/python{PYTHON}",
+    f"/usr/local/bin/python{PYTHON}",
+    f"python{PYTHON}",
+    "python3",
+    f'"$HOME"/.local/bin/python{PYTHON}',
+    f'"${{PYENV_ROOT:-$HOME/.pyenv}}"/versions/{PYTHON}*[0-9]/bin/python{PYTHON}',
+    f'"${{UV_PYTHON_INSTALL_DIR:-${{XDG_DATA_HOME:-$HOME/.local/share}}/uv/python}}"/cpython-{PYTHON}.*[0-9]-linux-*'
+    f"/bin/python{PYTHON}",
+    '"$HOME"/.local/lib/freecloud/releases/*/bin/python "$HOME"/.local/lib/freecloud/venv/bin/python',
+    "/opt/freecloud/releases/*/bin/python /opt/freecloud/venv/bin/python",
+)
+"""Shell words. An SSH command has only the system's PATH, and the last ones find a Python that was named before."""
+
+DESCRIBE_PYTHON = 'import os, sys; print("%d.%d " % sys.version_info[:2] + os.path.realpath(sys.executable))'
+
 # The braces make the shell read all of it first. Nothing more is sent until Python has started and answered.
 SCRIPT = """{{
 system=$(uname -s | tr -cd 'A-Za-z0-9_.-')
 found=
 [ "$system" != Linux ] || for python in {pythons}; do
-    version=$("$python" -I -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null) || continue
+    answer=$("$python" -I -c {describe} 2>/dev/null </dev/null) || continue
+    version=${{answer%% *}}
     case $version in
-        3.1[1-4]) exec "$python" -I -c {loader} {marker} ;;
-        3.[0-9] | 3.[0-9][0-9]) found=$version ;;
+        {version}) exec "${{answer#* }}" -I -c {loader} {marker} ;;
+        3.[0-9] | 3.[0-9][0-9]) found=${{found:-$version}} ;;
     esac
 done
 printf '\\n%s {{"system": "%s", "python": "%s"}}\\n' {marker} "$system" "$found"
@@ -112,10 +130,14 @@ class Connection:
         self._relay.start()
 
     def start(self, python: str | None, modules: Sequence[str] = remote.MODULES) -> None:
-        """Start the agent. The same Python version as here comes first, because it needs no package index."""
-        minors = dict.fromkeys((f".{sys.version_info.minor}", "", *(f".{minor}" for minor in range(11, 15))))
-        pythons = [python] if python else [f"python3{minor}" for minor in minors]
-        script = SCRIPT.format(pythons=shlex.join(pythons), loader=shlex.quote(LOADER), marker=self._marker)
+        """Start the agent with this Python, or else with the first of the right version that the machine has."""
+        script = SCRIPT.format(
+            pythons=shlex.quote(python) if python else " ".join(PYTHON_PLACES),
+            describe=shlex.quote(DESCRIBE_PYTHON),
+            version=PYTHON,
+            loader=shlex.quote(LOADER),
+            marker=self._marker,
+        )
         answer = self._exchange(script.encode(), None, LOGIN_S)
         if not answer.get("started"):
             raise _unsuitable(self.destination, str(answer.get("system")), str(answer.get("python")), python)
@@ -210,18 +232,18 @@ class Connection:
             hint = f"check that `ssh {self.destination}` works"
             return UnreachableError(f"cannot log in to {self.destination}", why=why, hint=hint, code="ssh.login")
         hint = "a node needs Linux, and an account that may run commands"
-        return FailedError(f"cannot run `sh` on {self.destination}", why=why, hint=hint, code="ssh.unsuitable")
+        return FailedError(f"cannot run `sh` on {self.destination}", why=why, hint=hint, code=UNSUITABLE)
 
 
 def _unsuitable(destination: str, system: str, found: str, chosen: str | None) -> FreecloudError:
-    hint = "install one of Python 3.11 to 3.14 there, or give its path with --remote-python"
+    hint = f"install Python {PYTHON} there, as with `uv python install {PYTHON}`, or give its path with --remote-python"
     if system != "Linux":
         why, hint = f"it runs {system or 'an unknown system'}, and the daemon runs on Linux only", ""
     elif found:
-        why = f"it has Python {found}, and freecloud needs 3.11 to 3.14"
+        why = f"it has Python {found}, and freecloud needs {PYTHON}"
     else:
-        why = f"{chosen or 'python3'} was not found there"
-    return FailedError(f"cannot install freecloud on {destination}", why=why, hint=hint, code="ssh.unsuitable")
+        why = f"{chosen or f'python{PYTHON}'} was not found there"
+    return FailedError(f"cannot install freecloud on {destination}", why=why, hint=hint, code=UNSUITABLE)
 
 
 @contextmanager

@@ -22,8 +22,8 @@ LEGACY_MANYLINUX = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 class Platform:
     """A Linux machine's CPython version, ABI, architecture and libc, which determine the wheels that it can run."""
 
-    minor: int  # 11 for Python 3.11
-    abi: str  # such as cp311, or cp313t without the GIL
+    minor: int  # 14 for Python 3.14
+    abi: str  # such as cp314, or cp314t without the GIL
     architecture: str  # as in wheel tags
     glibc: int  # 36 for glibc 2.36; 0 for musl
 

@@ -21,8 +21,9 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 
 PROJECT = "freecloud"
+PYTHONS = ">=3.14,<3.15"
 PACKAGES = ("cli", "consensus", "daemon", "gossip", "mesh", "query", "scheduler", "storage")
-REINSTALL = "reinstall freecloud on this machine with `pipx install --force .` or `uv tool install --reinstall .`"
+REINSTALL = "reinstall freecloud on this machine from a clone, with `pipx install --force --python python3.14 .`"
 
 INSTALLER_FILES = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json")
 _REQUIREMENT = re.compile(r"\s*([A-Za-z0-9._-]+)\s*(?:\[([^\]]*)\])?[^;]*(?:;(.*))?")
@@ -35,7 +36,7 @@ class Package:
 
     name: str
     version: str
-    tags: tuple[str, ...]  # such as cp311-abi3-manylinux_2_28_x86_64; empty if it cannot be repacked
+    tags: tuple[str, ...]  # such as cp314-abi3-manylinux_2_28_x86_64; empty if it cannot be repacked
     files: tuple[tuple[str, Path | bytes], ...]  # by path in the wheel, without RECORD
     info_folder: str
 
@@ -62,7 +63,7 @@ def project_package() -> Package:
 def source_package(root: Path, version: str, required: Sequence[str], packages: Sequence[str], licence: str) -> Package:
     """Collect the code of a version of freecloud from the folder that holds its top-level packages."""
     info = f"{PROJECT}-{version}.dist-info"
-    fields = ["Metadata-Version: 2.1", f"Name: {PROJECT}", f"Version: {version}", "Requires-Python: >=3.11,<3.15"]
+    fields = ["Metadata-Version: 2.1", f"Name: {PROJECT}", f"Version: {version}", f"Requires-Python: {PYTHONS}"]
     texts = {
         "METADATA": [*fields, *(f"Requires-Dist: {line}" for line in required)],
         "WHEEL": ["Wheel-Version: 1.0", f"Generator: {PROJECT}", "Root-Is-Purelib: true", "Tag: py3-none-any"],

@@ -32,7 +32,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     group.add_argument("--ssh-identity", metavar="FILE", help="private key to log in with")
     group.add_argument("--ssh-config", metavar="FILE", help="SSH configuration to use instead of ~/.ssh/config")
     group.add_argument("--remote-home", metavar="DIR", help="state directory on that machine (default: it is found)")
-    group.add_argument("--remote-python", metavar="PATH", help="Python 3.11 to 3.14 there (default: the daemon's)")
+    group.add_argument("--remote-python", metavar="PATH", help="Python 3.14 on that machine (default: it is found)")
     parser.epilog = "example:\n  freecloud upgrade . --ssh pi@n2.lan --ssh pi@n3.lan"
     parser.set_defaults(run=run)
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import duration_ms, home_of, is_linux
-from cli.ssh.connection import AGAIN, ssh_command
+from cli.ssh.connection import AGAIN, UNSUITABLE, ssh_command
 from cli.upgrade import full_restart
 from cli.upgrade.access_changes import access_changes
 from cli.upgrade.installing import Installer
@@ -41,11 +41,13 @@ class Run:
         self._logins = {host: ssh_command(host, port=options.ssh_port, **files) for host in options.ssh}
         self._machines: list[Machine] = []
         self._unreached: list[str] = []
+        self._unsuitable: list[str] = []  # the destinations that cannot run this version
 
     def upgrade(self, path: Path) -> int:
         with TemporaryDirectory(prefix="freecloud-upgrade-") as scratch:
             source = read_source(path, Path(scratch))
             with self._sessions():
+                self._check_all_suitable()
                 old = full_restart.too_old(self._machines, source)
                 self._check(source, old)
                 try:
@@ -115,11 +117,19 @@ class Run:
         except FreecloudError as error:
             machine.close()
             self._unreached.append(str(error))
+            if error.stable_code == UNSUITABLE:
+                self._unsuitable.append(machine.destination)
             output.warn(str(error))
             return
         if machine.was_down:
             output.warn(f"{machine.name} was down on the version of an earlier run, and has returned to the one before")
         self._machines.append(machine)
+
+    def _check_all_suitable(self) -> None:
+        """Refuse to begin an upgrade that could not be finished. `_admit` has shown each cause and its cure."""
+        if self._unsuitable:
+            what = f"cannot upgrade, because the new version does not run on {', '.join(self._unsuitable)}"
+            raise FailedError(what, hint="nothing was changed; fix that and run the command again", code=UNSUITABLE)
 
     def _check(self, source: Source, old: Sequence[Machine]) -> None:
         for machine in self._machines:

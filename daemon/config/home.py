@@ -16,6 +16,7 @@ HOME/
   bundles/           the source archives of releases, by content hash
   chunks/            encrypted file chunks, by hash
   apps/ logs/        local app replicas and their output
+  apps-python        the path of the Python that apps get
   volumes/           the volumes of apps, unencrypted, and their mirrors for snapshots
   postgres/          this node's copy of the managed PostgreSQL server, unencrypted
   metrics/           48 hours of this node's metrics, one file per hour
@@ -186,6 +187,10 @@ class Home:
     @property
     def daemon_log(self) -> Path:
         return self.root / "daemon.log"
+
+    @property
+    def apps_python(self) -> Path:
+        return self.root / "apps-python"
 
     @property
     def ports(self) -> Path:

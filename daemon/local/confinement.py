@@ -6,6 +6,7 @@ import trio
 
 from daemon.config.config import Config
 from daemon.config.home import Home
+from daemon.local.apps_python import kept_python, remember_python
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.runtimes.cgroups import ControlGroups, find_control_groups
@@ -27,6 +28,7 @@ async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confi
     """Probe for cgroups and the strongest usable sandbox. The probes run in child processes and take about 0.2 s."""
     groups = await trio.to_thread.run_sync(find_control_groups, node_id)
     only = None if config.sandbox == "auto" else SandboxLevel(config.sandbox)
+    kept = await trio.to_thread.run_sync(kept_python, home)
     probed = await probe_ladder(
         home.apps,
         seed=node_id,
@@ -35,6 +37,9 @@ async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confi
         unsandboxed=config.unsandboxed,
         has_owner_files=not config.hosted and await trio.to_thread.run_sync(has_owner_files, home.root),
         is_container=config.hosted or is_app_container(),
+        preferred=kept,
     )
+    if probed.sandbox is not None:
+        await trio.to_thread.run_sync(remember_python, home, probed.sandbox.interpreter, kept)
     machine = await trio.to_thread.run_sync(inspect_machine, home.root)
     return Confinement(groups, probed, explain(probed, machine, only=only, groups=groups))

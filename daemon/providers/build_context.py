@@ -104,5 +104,5 @@ def _read(path: Path) -> bytes:
 
 
 def _cannot_pack(why: str) -> UsageError:
-    hint = "install freecloud again from a Git clone with `pipx install --force .`, or pass --repo or --image"
+    hint = "reinstall from a Git clone with `pipx install --force --python python3.14 .`, or pass --repo or --image"
     return UsageError("cannot upload this copy of freecloud", why=why, hint=hint, code="service.no-source")

@@ -43,7 +43,8 @@ def check_hold(home: Path) -> None:
     if (level := advertised_level(home)) < MINIMUM_LEVEL:
         raise UpgradeNeeded(
             f"this version cannot run beside nodes at feature level {level}",
-            hint="run the new version's own command: `pipx run --no-cache --spec . freecloud upgrade .` in its clone",
+            hint="run the new version's own command in its clone: "
+            "`pipx run --python python3.14 --no-cache --spec . freecloud upgrade .`",
         )
 
 

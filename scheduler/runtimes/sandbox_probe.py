@@ -120,6 +120,7 @@ async def probe_ladder(
     unsandboxed: bool = False,
     has_owner_files: bool = True,
     is_container: bool = False,
+    preferred: Interpreter | None = None,
 ) -> SandboxProbeResult:
     """Try the rungs from the best down.
 
@@ -131,23 +132,32 @@ async def probe_ladder(
         unsandboxed: The owner accepts that nothing protects this machine from its apps; used only if no rung holds.
         has_owner_files: False in a container that has only its image, where apps may see all world-readable files.
         is_container: The node has a container to itself, where apps may have an open network.
+        preferred: The Python for apps to try before the daemon's own.
     """
     await trio.to_thread.run_sync(lambda: folder.mkdir(mode=0o700, parents=True, exist_ok=True))
     reasons: list[tuple[SandboxLevel, str]] = []
     has_consent = only is not None or unsandboxed
     must_hide = has_owner_files and not has_consent
     for rung in LADDER if only is None else {only} - {SandboxLevel.NONE}:
-        sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups, must_hide=must_hide)
+        sandbox, why = await probe_rung(
+            rung, folder, seed=seed, groups=groups, must_hide=must_hide, preferred=preferred
+        )
         if sandbox is not None and (sandbox.brokered or has_consent or is_container):
             return SandboxProbeResult(replace(sandbox, shares_tmp=not has_owner_files), tuple(reasons), why)
         reasons.append((rung, why if sandbox is None else NEEDS_NETWORK_FILTER + why))
     if not unsandboxed:
         return SandboxProbeResult(None, tuple(reasons))
-    return SandboxProbeResult(sandbox_without_rung(seed, interpreters()[0], _shim_python()), tuple(reasons))
+    return SandboxProbeResult(sandbox_without_rung(seed, interpreters(preferred)[0], _shim_python()), tuple(reasons))
 
 
 async def probe_rung(
-    rung: SandboxLevel, folder: Path, *, seed: str, groups: ControlGroups, must_hide: bool = True
+    rung: SandboxLevel,
+    folder: Path,
+    *,
+    seed: str,
+    groups: ControlGroups,
+    must_hide: bool = True,
+    preferred: Interpreter | None = None,
 ) -> tuple[Sandbox | None, str]:
     """The rung with the first interpreter that works on it, or None and what was wrong.
 
@@ -171,8 +181,8 @@ async def probe_rung(
     if rung is SandboxLevel.UID and not can_filter_tcp() and not may_copy_descriptors(of_other_user=True):
         networks, network_error = networks[-1:], NEEDS_FILTER  # as in a container with the default capabilities
     users = await trio.to_thread.run_sync(_user_table, folder, seed)
-    paths = await trio.to_thread.run_sync(_fixed_paths, folder)
-    for network, own_mounts, interpreter in itertools.product(networks, mounts, interpreters()):
+    paths = await trio.to_thread.run_sync(_fixed_paths, folder, preferred)
+    for network, own_mounts, interpreter in itertools.product(networks, mounts, interpreters(preferred)):
         sandbox = await trio.to_thread.run_sync(_sandbox, rung, seed, interpreter, users, paths)
         brokered, own, supervised = network
         sandbox = replace(
@@ -262,10 +272,11 @@ def _networks(rung: SandboxLevel, scoped: bool) -> list[tuple[bool, bool, bool]]
     return [*ways, (False, False, False)]
 
 
-def interpreters() -> tuple[Interpreter, ...]:
-    """Pythons for apps, the daemon's own kind first: a venv is of no use to them, what it was made from is."""
+def interpreters(preferred: Interpreter | None = None) -> tuple[Interpreter, ...]:
+    """List the Pythons for apps: the preferred one, the one that the daemon's venv was made from, and the system's."""
     base = Path(getattr(sys, "_base_executable", sys.executable)).resolve()
-    found = {base: Interpreter(base, Path(sys.base_prefix).resolve())}
+    found = {preferred.path: preferred} if preferred else {}
+    found[base] = Interpreter(base, Path(sys.base_prefix).resolve())
     for place in ("/usr/local/bin/python3", "/usr/bin/python3"):
         path = Path(place)
         if path.exists():
@@ -321,9 +332,9 @@ def _open_the_way(folder: Path) -> list[tuple[Path, int]]:
     return closed
 
 
-def _fixed_paths(folder: Path) -> FixedPaths:
+def _fixed_paths(folder: Path, preferred: Interpreter | None) -> FixedPaths:
     """Choose paths that hide neither the node's home, nor the programs and folders that it gives to builds."""
-    needed = [folder, *(interpreter.prefix for interpreter in interpreters())]
+    needed = [folder, *(interpreter.prefix for interpreter in interpreters(preferred))]
     if node := shutil.which("node"):
         needed.append(Path(node))
     for name, value in os.environ.items():

@@ -161,13 +161,13 @@ def test_a_refusal_names_its_cause_and_adds_no_node(site: Site) -> None:
     tools = site.box.folder / "local-bin"
     refused(site.add("nobody"), 5, "Permission denied")
     refused(site.add("root", "--remote-python", "/no such/python"), 1, "/no such/python was not found")
-    pythons = [("old-python", version, f"it has Python {version}") for version in ("3.9", "3.15")]
+    pythons = [("old-python", version, f"it has Python {version}") for version in ("3.13", "3.15")]
     for name, answer, cause in (*pythons, ("uname", "Darwin", "it runs Darwin")):
         (tools / name).write_text(f"#!/bin/sh\necho {answer}\n")  # a double of that program
         (tools / name).chmod(0o755)
         refused(site.add("root", "--remote-python", "old-python"), 1, cause)
         (tools / name).unlink()
-    assert site.box.run("root", "mount -t tmpfs -o size=20m tmpfs /opt").status == 0
+    assert site.box.run("root", "mkdir -p /opt/freecloud; mount -t tmpfs -o size=20m x /opt/freecloud").status == 0
     refused(site.add("root"), 1, "the disk is too full")
     alone = Cluster(site.box.folder / "var-lib")
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from daemon.version import FEATURE_LEVEL, VERSION
-from tests.e2e.sshd import SSHD
+from tests.e2e.sshd import PYTHON, SSHD
 from tests.e2e.upgrades import NEXT, next_build, this_build
 from tests.e2e.vm import USER, Machine, machine
 from tests.tools.docs import ROOT
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.deadline(7200)]
 
 # Each installation has pip's script, and finds the checkout through PYTHONPATH, which the units then record.
 INSTALL = """
-python3 -m venv --without-pip ~/env
+{python} -m venv --without-pip ~/env
 echo {packages} > $(echo ~/env/lib/python*/site-packages)/dependencies.pth
 printf '#!%s/env/bin/python\\nfrom cli.main import main\\nraise SystemExit(main())\\n' ~ > ~/env/bin/freecloud
 chmod +x ~/env/bin/freecloud
@@ -55,7 +55,7 @@ def test_services_return_from_a_broken_build_and_boot_into_a_good_one(
     broken, good = (
         f"/scratch/wheels/{each.name}" for each in (next_build(wheel, "9.0.1", added=FAILS_AT_START), next_build(wheel))
     )
-    install = INSTALL.format(packages=sysconfig.get_path("purelib"), root=ROOT)
+    install = INSTALL.format(python=PYTHON, packages=sysconfig.get_path("purelib"), root=ROOT)
     with machine(tmp_path) as vm:
         vm.sh(SSHD_SETUP)
         vm.sh(f"{install}~/env/bin/freecloud service install --name first --http 127.0.0.1:7780 {HOME}")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +14,7 @@ from tests.e2e.cluster import WAIT_S, Daemon, Done, wait_until
 from tests.e2e.namespaces import Host
 
 SSHD = Path("/usr/sbin/sshd")
+PYTHON = Path(sys.executable).resolve()
 PORT = 2222
 USER, UID = "pi", 54321
 PASSWORD = "only-for-this-test"
@@ -22,7 +25,8 @@ cd "$1"
 mount -t tmpfs tmpfs /run
 mkdir -m 755 /run/sshd
 for name in passwd group shadow; do mount --bind "$name" "/etc/$name"; done
-mount --bind opt /opt
+case $3 in /opt/*) mkdir -p "opt/${3#/opt/}"; mount --bind "$3" "opt/${3#/opt/}" ;; esac
+mount --rbind opt /opt
 mount --bind var-lib /var/lib
 mount --bind local-bin /usr/local/bin
 exec "$2" -D -f sshd_config -E "$1/sshd.log"
@@ -43,13 +47,22 @@ class Machine:
         self.config = folder / "ssh_config"
         self.key = folder / "key"
         self.log = folder / "sshd.log"
+        self.python = folder / "local-bin" / PYTHON.name
         for name in ("", "opt", "var-lib", "local-bin", "root", self.home.name):
             (folder / name).mkdir(mode=0o755)
         (self.home / ".bashrc").write_text(NOISY_RC)
         os.chown(self.home, UID, UID)
+        self.add_python()
         self._write_accounts()
         self._write_configuration()
         self._start()
+
+    def add_python(self) -> None:
+        """Put the tests' Python into the machine's /usr/local/bin, which hides that of the host."""
+        if PYTHON.is_relative_to("/usr/local/bin"):
+            shutil.copy(PYTHON, self.python)
+        else:
+            self.python.symlink_to(PYTHON)
 
     def boot(self) -> None:
         """Start sshd again with new mounts, after the machine's processes have been killed."""
@@ -89,7 +102,8 @@ class Machine:
         return self.log.read_text().count("Accepted ")
 
     def _start(self) -> None:
-        command = [*self.host.prefix, "unshare", "--mount", "sh", "-c", BOOT, "sh", str(self.folder), str(SSHD)]
+        arguments = str(self.folder), str(SSHD), os.path.realpath(sys.base_prefix)
+        command = [*self.host.prefix, "unshare", "--mount", "sh", "-c", BOOT, "sh", *arguments]
         self.server = subprocess.Popen(command, stdin=subprocess.DEVNULL)
 
     def _write_accounts(self) -> None:

@@ -56,12 +56,21 @@ def next_build(
     return path
 
 
-def install(wheel: Path, environment: Path, link: Path | None = None) -> Path:
-    """Install a wheel as pipx does, and return its command. The dependencies come from the tests' environment."""
-    venv.create(environment, symlinks=True)
+def install(wheel: Path, environment: Path, link: Path | None = None, like: Path | None = None) -> Path:
+    """Install a wheel as pipx does, and return its command.
+
+    Args:
+        like: The environment that gives it its Python and its dependencies, if not that of the tests.
+    """
+    if like is None:
+        venv.create(environment, symlinks=True)
+        dependencies = Path(sysconfig.get_path("purelib"))
+    else:
+        subprocess.run([(like / "bin/python").resolve(), "-m", "venv", "--without-pip", environment], check=True)
+        (dependencies,) = like.glob("lib/python*/site-packages")
     pip("--python", str(environment / "bin/python"), "install", "--no-deps", "--no-index", "--no-compile", str(wheel))
     (packages,) = environment.glob("lib/python*/site-packages")
-    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
+    (packages / "dependencies.pth").write_text(f"{dependencies}\n")
     reuse_bytecode(packages, PACKAGES, ROOT)
     if link is not None:
         link.parent.mkdir(parents=True, exist_ok=True)
@@ -145,12 +154,17 @@ def read_until(process: subprocess.Popen[str], text: str) -> str:
 
 @contextmanager
 def site(
-    wheel: Path, users: Sequence[str], environment: Mapping[str, str] | None = None, spare: str = ""
+    wheel: Path,
+    users: Sequence[str],
+    environment: Mapping[str, str] | None = None,
+    spare: str = "",
+    like: Path | None = None,
 ) -> Iterator[Site]:
     """Start a node for each user, from a pipx-like installation of this wheel. The first user is root.
 
     Args:
         spare: The user of one more machine, called "spare", on which nothing is installed.
+        like: See `install`.
     """
     if reason := namespaces.missing() or ("" if SSHD.exists() else "openssh-server is not installed"):
         pytest.skip(reason)
@@ -160,7 +174,7 @@ def site(
         for number, user in enumerate(users, 1):
             name, box = f"n{number}", stack.enter_context(machine(folder / f"m{number}", wires.add()))
             made.boxes[name] = box, user
-            command = _install_for(box, user, wheel)
+            command = _install_for(box, user, wheel, like)
             words = f"join {shlex.quote(_invite(made))}" if made.mesh.nodes else "up"
             words += f" --detach --name {name} --listen {box.host.address}:6700 --ingress {box.host.address}:8088"
             words += " --home /var/lib/freecloud" * (user == "root")
@@ -175,10 +189,10 @@ def site(
         yield made
 
 
-def _install_for(box: Machine, user: str, wheel: Path) -> str:
+def _install_for(box: Machine, user: str, wheel: Path, like: Path | None) -> str:
     if user == "root":
-        return str(install(wheel, box.folder / "root/pipx", box.folder / "local-bin/freecloud"))
-    install(wheel, box.home / ".local/pipx", box.home / ".local/bin/freecloud")
+        return str(install(wheel, box.folder / "root/pipx", box.folder / "local-bin/freecloud", like))
+    install(wheel, box.home / ".local/pipx", box.home / ".local/bin/freecloud", like)
     subprocess.run(["chown", "-hR", f"{UID}:{UID}", box.home], check=True)
     assert user == USER
     return ".local/bin/freecloud"

@@ -153,7 +153,11 @@ class Machine(Guest):
         for generator in Path("/usr/lib/systemd/system-generators").glob("*"):  # they slow down each reload
             (tree / "etc/systemd/system-generators" / generator.name).symlink_to("/dev/null")
         (tree / "opt/freecloud").symlink_to(Path(sys.executable).with_name("freecloud"))
-        os.chown(tree / "home" / USER, 1000, 1000)
+        python = Path(sys.executable).resolve()
+        for home in (tree / "root", tree / "home" / USER):  # where an SSH session finds it
+            (home / ".local/bin").mkdir(parents=True)
+            (home / ".local/bin" / python.name).symlink_to(python)
+        subprocess.run(["chown", "-hR", "1000:1000", tree / "home" / USER], check=True)
         (tree / "root").chmod(0o700)
         subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", tree, self._scratch / "disk", "4G"], check=True)
         shutil.rmtree(tree)

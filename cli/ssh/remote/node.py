@@ -123,6 +123,7 @@ class Node:
                 raise Failure(f"cannot restart the daemon in {self.home}", why=why, hint=hint)
             self._start["unit"] = unit
         self._save()
+        keep_apps_python(self.home, command[0])
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)  # the unit restarts the daemon only after a failure
         if not self.wait_stopped():
@@ -203,6 +204,16 @@ def pid_in(home: Path) -> int | None:
             text = lock.read(32).strip()
             return int(text) if text.isdigit() else None
     return None
+
+
+def keep_apps_python(home: Path, daemon_python: str) -> None:
+    """Record the apps' Python for a version that does not, and has no replica from which the next one could tell it.
+
+    Apps that come to this node later then still run. See `daemon.local.apps_python`.
+    """
+    record = home / "apps-python"
+    if not record.exists() and not any(home.glob("apps/*/bin/python")):
+        write_private(record, os.fsencode(os.path.realpath(daemon_python)) + b"\n")
 
 
 def write_private(path: Path, content: bytes, mode: int = 0o600) -> None:

@@ -62,7 +62,7 @@ def _feature_level(python: str, environment: Mapping[str, str]) -> int | None:
     """Return the feature level of the freecloud that this Python imports, or None if it does not load."""
     try:
         return int(run([python, "-P", "-c", PRINT_LEVEL], extra=environment).stdout)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

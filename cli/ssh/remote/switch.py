@@ -19,7 +19,7 @@ from cli.ssh.remote.checks import problems, working_parts
 from cli.ssh.remote.daemons import Daemon, Start, enter_directory, systemctl
 from cli.ssh.remote.installation import Installation
 from cli.ssh.remote.launchers import UPGRADED, apply, command_edits, revert, unit_edits, without_checkouts
-from cli.ssh.remote.node import SECRET_LOST, write_private
+from cli.ssh.remote.node import SECRET_LOST, keep_apps_python, write_private
 from cli.ssh.remote.processes import Failure, cause, run
 
 HOLD_FILE = "upgrade-hold.json"
@@ -34,6 +34,15 @@ try:
     load_config(json.loads(sys.argv[1]), os.environ)
 except FreecloudError as error:
     sys.exit(str(error))
+"""
+CHECK_SELINUX = """
+import sys
+from cli.service.installation import check_selinux
+from mesh.errors import RefusedError
+try:
+    check_selinux(sys.executable)
+except RefusedError as error:
+    sys.exit(error.why)
 """
 DETACHED = "the daemon ran in the foreground, and now runs in the background"
 MANAGED_PARTS = ("app ", "postgres")
@@ -86,7 +95,7 @@ class Switch:
         return False
 
     def check_settings(self, python: str) -> None:
-        """Raise if the version of this Python would refuse the running daemon's settings."""
+        """Raise if the version of this Python would refuse the running daemon's settings, or systemd this Python."""
         start = self.daemon.describe()
         flags = {name.replace("-", "_"): value for name, value in start["flags"].items()}
         command = [python, "-P", "-c", LOAD_SETTINGS, json.dumps({**flags, "home": str(self.daemon.home)})]
@@ -94,11 +103,17 @@ class Switch:
         done = run(command, extra=without_checkouts(start["environment"]), inherit=False)
         if done.returncode:
             raise Failure("the new version refuses this node's settings", why=cause(done))
+        is_system_unit = start["unit"] and not start["unit"]["user"]
+        if is_system_unit and (done := run([python, "-P", "-c", CHECK_SELINUX])).returncode:
+            what = f"SELinux keeps {start['unit']['name']} from starting {os.path.realpath(python)}"
+            hint = "install the distribution's Python 3.14 there; on this machine, also run the command with it"
+            raise Failure(what, why=cause(done), hint=hint)
 
     def forward(self, python: str, advice: Mapping[str, str]) -> list[str]:
         """Restart the node with this Python, or else as it ran before. Return notices."""
         notices = self._begin(python, advice)
         try:
+            keep_apps_python(self.daemon.home, self.journal["previous"]["python"])
             self._write_hold(python)
             self._point(self.journal["edits"])
             self.daemon.stop(self.journal["previous"])
@@ -160,6 +175,7 @@ class Switch:
         """
         start = self.daemon.describe()
         plan, notices = self._plan(start, python)
+        keep_apps_python(self.daemon.home, start["python"])
         self.journal = {"home": str(self.daemon.home), "previous": start, "worked": list(worked), "warned": ""}
         self._save(state="stopped", **plan, pid=None)
         self._leave_previous()

@@ -31,6 +31,7 @@ IDLE_S = 90
 LOCK_S = 300.0
 GUARD_S, GUARD_POLL_S, DOWN_S, RESTARTS_MAX = 600.0, 1.0, 20.0, 3
 PRINT_PATH = "import sys; print(*sys.path, sep='\\n')"
+PRINT_PYTHON_VERSION = "import sys; print(sys.version_info[:2])"
 OWN_SELF_TEST = "from cli.ssh.remote.installation import SELF_TEST; exec(SELF_TEST)"
 
 
@@ -61,12 +62,11 @@ class Upgrader(Agent):
         self._switch = Switch(self.installation, found[0])
         place = found[0].stat()
         boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-        base = os.path.realpath(self._switch.daemon.python() or sys.executable)
-        is_other = base != os.path.realpath(sys.executable) and Path(base).is_file() and place.st_uid == os.geteuid()
-        return {"home": str(found[0]), "place": f"{boot} {place.st_dev} {place.st_ino}", "python": base * is_other}
+        python = _other_copy_of_python(self._switch.daemon) if place.st_uid == os.geteuid() else ""
+        return {"home": str(found[0]), "place": f"{boot} {place.st_dev} {place.st_ino}", "python": python}
 
     def use_python(self, python: str) -> None:
-        """Start again with the daemon's Python, on which the apps' environments are built."""
+        """Start again with the daemon's Python, so that the new version and its apps stay on it."""
         os.execv(python, [python, *sys.orig_argv[1:]])
 
     def claim(self) -> Answer:
@@ -229,6 +229,15 @@ class Upgrader(Agent):
             return False
         self._lock = lock
         return True
+
+
+def _other_copy_of_python(daemon: Daemon) -> str:
+    """Return the daemon's Python if it is another installation of this process's version, or else ""."""
+    python = os.path.realpath(daemon.python() or sys.executable)
+    if python == os.path.realpath(sys.executable) or not Path(python).is_file():
+        return ""
+    version = run([python, "-I", "-c", PRINT_PYTHON_VERSION]).stdout.strip()
+    return python if version == str(sys.version_info[:2]) else ""
 
 
 def _is_member(home: Path, mesh_id: str) -> bool:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import ast
+import os
 import shutil
 import subprocess
 import sys
+import tomllib
 import zipfile
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +17,7 @@ from typing import Any
 import pytest
 
 from cli.main import run
-from cli.ssh import remote, wheels
+from cli.ssh import connection, remote, wheels
 from cli.ssh.connection import connect, ssh_command
 from cli.ssh.platforms import Platform, download
 from cli.ssh.remote.agent import listen_address
@@ -248,3 +250,29 @@ def test_an_upgrade_is_rolled_back_only_if_the_previous_version_can_read_the_dat
         assert ((installation.current / "build").read_text(), (home / "ports.json").read_text()) == ("venv", "before")
     else:
         assert (installation.current / "build").read_text() == "installing" and not (tmp_path / "started").exists()
+
+
+def test_the_installed_python_is_the_one_that_the_project_requires() -> None:
+    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"] == wheels.PYTHONS
+    assert (ROOT / ".python-version").read_text().strip() == connection.PYTHON
+
+
+@pytest.mark.parametrize(
+    "place",
+    [
+        ".local/bin/python3.14",
+        ".pyenv/versions/3.14.2/bin/python3.14",
+        ".local/share/uv/python/cpython-3.14.2-linux-x86_64-gnu/bin/python3.14",
+        ".local/lib/freecloud/releases/0.4.0-1/bin/python",
+    ],
+)
+def test_python_is_found_in_the_home_folder(place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "PYTHON_PLACES", [each for each in connection.PYTHON_PLACES if "$HOME" in each])
+    home = tmp_path / "a home"
+    shell = ["env", "-i", f"HOME={home}", f"PATH={os.environ['PATH']}", "sh"]
+    with pytest.raises(FailedError, match=r"uv python install 3\.14"), connect(shell, "box"):
+        pytest.fail("the session started")
+    (home / place).parent.mkdir(parents=True)
+    (home / place).symlink_to(Path(sys.executable).resolve())
+    with connect(shell, "box") as session, pytest.raises(FailedError, match="--listen"):
+        session.call("choose_address", peers=[])

@@ -1,14 +1,25 @@
 # A freecloud node. Its state is under /data, which a hosted node need not keep.
 # Render and Railway build this file as it is, so it declares no mounts and uses no BuildKit syntax.
-ARG BASE=debian:12-slim
+# BASE is any Debian whose python3 is 3.14 and has pip. NODE_IMAGE gives apps their Node.js.
+ARG BASE=python:3.14-slim-trixie
+ARG NODE_IMAGE=node:26-trixie-slim
+
+FROM ${NODE_IMAGE} AS nodejs
 
 FROM ${BASE} AS system
-# Debian packages for apps, in addition to Python, and for deploys from Git. An empty value leaves them out.
-ARG APP_PACKAGES="nodejs npm git openssh-client"
+# Debian packages for apps and for deploys from Git. An empty value leaves them out.
+ARG APP_PACKAGES="git openssh-client"
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-        bubblewrap ca-certificates media-types netbase python3 python3-pip python3-venv tini ${APP_PACKAGES} \
+        bubblewrap ca-certificates libatomic1 libstdc++6 media-types netbase tini ${APP_PACKAGES} \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/archives/*.deb
+# The base image has no bytecode for the standard library, and compiling it at each start is slow under a CPU quota.
+RUN python3 -m compileall -q "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
+COPY --from=nodejs /usr/local/bin/node /usr/local/bin/
+COPY --from=nodejs /usr/local/lib/node_modules /usr/local/lib/node_modules
+RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \
+    && ln -s ../lib/node_modules/npm/bin/npx-cli.js /usr/local/bin/npx \
+    && npm --version
 
 FROM system AS wheel
 WORKDIR /src

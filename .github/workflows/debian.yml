@@ -21,17 +21,18 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: debian:12
+      image: python:3.14-slim-bookworm
       options: --privileged --init --shm-size 1g
     env:
       DEBIAN_FRONTEND: noninteractive
       LANG: C.UTF-8
     steps:
-      - name: Install Python, git and make
+      # Debian's own Python is for the tests that upgrade from an older one.
+      - name: Install git, make and Debian's Python
         run: |
           apt-get update
           apt-get install -y --no-install-recommends build-essential ca-certificates git media-types netbase \
-            openssl procps python3-dev python3-pip python3-venv xz-utils
+            openssl procps python3-pip python3-venv xz-utils
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the upgrade tests run earlier commits

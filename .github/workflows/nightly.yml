@@ -27,16 +27,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - { versions: lowest, python: "3.11" }
-          - { versions: newest, python: "3.14" }
+        versions: [lowest, newest]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: make setup PYTHON=python
       - if: matrix.versions == 'lowest'
         shell: bash # with pipefail

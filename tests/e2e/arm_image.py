@@ -2,7 +2,7 @@
 
 The packages are only extracted, so the few files that their scripts would make are written here. The dependencies
 are arm64 wheels, unpacked into the ordinary user's virtual environment. Bytecode is the same on all architectures, so
-Debian 13's Python for this machine compiles it. `python -m tests.e2e.arm_image` builds the image and prints its folder.
+the tests' Python compiles it for conda-forge's. `python -m tests.e2e.arm_image` builds the image and prints its folder.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ import sys
 from pathlib import Path
 
 from tests.e2e import vm
+from tests.e2e.conda_python import PREFIX, VERSION, add_python
 from tests.tools.docs import ROOT
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests" / "arm64"
-PROGRAMS = ("mmdebstrap", "depmod", "cpio", "mke2fs")
+PROGRAMS = ("mmdebstrap", "depmod", "cpio", "mke2fs", "micromamba")
 BUILD_S_MAX = 3600
-PYTHON = "3.13"
 GLIBC_MINOR = 41
 VENV = f"home/{vm.USER}/venv"
-SITE_PACKAGES = f"{VENV}/lib/python{PYTHON}/site-packages"
+SITE_PACKAGES = f"{VENV}/lib/python{VERSION}/site-packages"
 
 SYSTEM = (
     "base-files bash dash coreutils util-linux mount sed grep findutils tar gzip libc-bin login passwd libpam-modules "
     "systemd libpam-systemd dbus dbus-user-session kmod iproute2 procps curl busybox-static netbase tzdata libstdc++6 "
-    "python3 python3-venv bubblewrap buildah skopeo runc slirp4netns uidmap catatonit"
+    "ca-certificates bubblewrap buildah skopeo runc slirp4netns uidmap catatonit"
 )
 MODULES = ("virtio_mmio", "virtio_blk", "crc32c_generic", "ext4", "virtio_net", "9pnet_virtio", "9p", "tun", "overlay")
 
@@ -77,11 +77,8 @@ def image() -> Path:
 
 def compile_bytecode(*folders: Path) -> None:
     """Compile for the guest's Python. It will use the files without comparing them with their sources."""
-    root = _extracted("compiler", _output("dpkg", "--print-architecture").strip(), f"python{PYTHON}")
-    [loader] = root.glob("usr/lib/*-linux-gnu/ld-linux*.so.*")
-    python = (loader, "--library-path", loader.parent, root / f"usr/bin/python{PYTHON}", "-P", "-S", "-W", "ignore")
     words = ("-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash", *folders)
-    _output("env", f"PYTHONHOME={root}/usr", *python, *words)
+    _output(sys.executable, "-P", "-W", "ignore", *words)
 
 
 def _build(folder: Path) -> None:
@@ -90,8 +87,9 @@ def _build(folder: Path) -> None:
     _output("cp", "-a", _extracted("system", "arm64", SYSTEM), tree)
     _add_kernel(tree, folder)
     _configure(tree)
+    add_python(tree, "linux-aarch64")
     _make_environment(tree)
-    compile_bytecode(tree / f"usr/lib/python{PYTHON}", tree / SITE_PACKAGES)
+    compile_bytecode(tree / PREFIX / f"lib/python{VERSION}", tree / SITE_PACKAGES)
     _output("chown", "-hR", "1000:1000", tree / "home" / vm.USER)
     shutil.copy(tree / "usr/bin/busybox", folder)
     _output("mke2fs", "-q", "-t", "ext4", "-d", tree, folder / "disk", "16G")
@@ -156,13 +154,13 @@ def _configure(tree: Path) -> None:
 def _make_environment(tree: Path) -> None:
     """Make what `python3 -m venv` makes, with pip and the pinned dependencies."""
     (tree / VENV / "bin").mkdir(parents=True)
-    (tree / VENV / "bin/python").symlink_to("/usr/bin/python3")
-    (tree / VENV / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
+    (tree / VENV / "bin/python").symlink_to(f"/{PREFIX}/bin/python{VERSION}")
+    (tree / VENV / "pyvenv.cfg").write_text(f"home = /{PREFIX}/bin\ninclude-system-site-packages = false\n")
     platforms = [f"manylinux_2_{minor}_aarch64" for minor in range(GLIBC_MINOR, 16, -1)] + ["manylinux2014_aarch64"]
-    options = [f"--platform={name}" for name in platforms] + [f"--python-version={PYTHON}", "--only-binary=:all:"]
+    options = [f"--platform={name}" for name in platforms] + ["--only-binary=:all:"]
     install = (sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--no-compile", "-t", tree / SITE_PACKAGES)
     _output(*install, *options, "-r", ROOT / "requirements.txt")
-    _output(*install, "--no-index", *tree.glob("usr/share/python-wheels/pip-*.whl"))
+    _output(*install, "pip")
 
 
 def _output(*words: str | Path) -> str:

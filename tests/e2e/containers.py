@@ -1,7 +1,8 @@
 """Builds the repository's Dockerfile with podman, and runs containers in a test network's namespaces.
 
 Nothing is pulled from a registry: the base image is made by debootstrap, with this machine's apt and pip settings. It
-is kept with the image's layers under the user's cache folder, so only the first build is slow.
+is kept with the image's layers under the user's cache folder, so only the first build is slow. conda-forge's Python and
+this machine's Node.js stand in for those of the official images.
 """
 
 from __future__ import annotations
@@ -17,20 +18,22 @@ import ssl
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from tests.e2e.cluster import Done, wait_until
+from tests.e2e.conda_python import VERSION, add_python
 from tests.e2e.internet import Machine
 from tests.e2e.uplink import in_the_machines_network
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "freecloud-tests"
 BASE, IMAGE = "localhost/freecloud-base:bookworm", "localhost/freecloud:test"
+PYTHON_BASE, NODE_IMAGE = f"localhost/freecloud-python:{VERSION}-trixie", "localhost/freecloud-node:host"
 BUILD_S_MAX = 1800
 ULIMIT = 16384
 
@@ -61,7 +64,7 @@ def missing() -> str:
     """Return what this machine lacks to build and run the image, or an empty string."""
     if os.geteuid() != 0:
         return "debootstrap and these containers need root"
-    absent = [tool for tool in ("podman", "runc", "debootstrap") if shutil.which(tool) is None]
+    absent = [tool for tool in ("podman", "runc", "debootstrap", "micromamba", "npm") if shutil.which(tool) is None]
     return f"not installed: {', '.join(absent)} (tests/system-packages.sh nightly)" if absent else ""
 
 
@@ -79,43 +82,72 @@ def _succeeded(done: Done) -> str:
 
 
 @contextmanager
-def base_image() -> Iterator[None]:
-    """Make the image `BASE` if necessary. Other builds wait until the block ends, and the block can fetch packages."""
+def _building() -> Iterator[None]:
+    """Make other builds wait until the block ends, and let the block fetch packages."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "build.lock").open("w") as lock, in_the_machines_network():
         fcntl.flock(lock, fcntl.LOCK_EX)
         (CACHE / "containers.conf").write_text(SETTINGS)
-        if podman("image", "exists", BASE).status != 0:
-            _make_base()
+        yield
+
+
+@contextmanager
+def base_image() -> Iterator[None]:
+    """Make the image `BASE` if necessary, for the builds in the block."""
+    with _building():
+        _import_once(BASE, partial(_add_debian, suite="bookworm"))
         yield
 
 
 @cache
 def image() -> str:
     """Build the image from this checkout, and return its id."""
-    with base_image():
-        options = ("--layers", "--pull-never", "--network", "host", "--build-arg", f"BASE={BASE}", "--tag", IMAGE)
+    with _building():
+        _import_once(PYTHON_BASE, _add_debian_with_python)
+        _import_once(NODE_IMAGE, _add_node)
+        options = ["--layers", "--pull-never", "--network", "host", "--tag", IMAGE]
+        options += [f"--build-arg=BASE={PYTHON_BASE}", f"--build-arg=NODE_IMAGE={NODE_IMAGE}"]
         _succeeded(podman("build", *options, str(ROOT), timeout=BUILD_S_MAX))
         _succeeded(podman("image", "prune", "--force", "--filter", "until=168h"))
         return _succeeded(podman("image", "inspect", "--format", "{{.Id}}", IMAGE))
 
 
-def _make_base() -> None:
+def _import_once(name: str, fill: Callable[[Path], None]) -> None:
+    """Make an image of the files that `fill` puts into a new folder, unless it exists."""
+    if podman("image", "exists", name).status == 0:
+        return
+    with tempfile.TemporaryDirectory(dir=CACHE) as folder:
+        root = Path(folder, "root")
+        fill(root)
+        _output("tar", "-C", str(root), "-cf", f"{folder}/base.tar", ".")
+        path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        _succeeded(podman("import", "--change", path, f"{folder}/base.tar", name, timeout=BUILD_S_MAX))
+
+
+def _add_debian(root: Path, suite: str) -> None:
     mirrors = _output("apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", "Label: Debian").split()
     apt = [line for line in _output("apt-config", "dump").splitlines() if line.startswith("Acquire::")]
     apt = [line for line in apt if "::Proxy " in line or "::Check-" in line]
     proxies = {f"{line.split('::')[1]}_proxy": line.split('"')[1] for line in apt if '::Proxy "http' in line}
-    with tempfile.TemporaryDirectory(dir=CACHE) as folder:
-        root = Path(folder, "root")
-        command = ["debootstrap", "--variant=minbase", "--include=ca-certificates", "bookworm", str(root), *mirrors[:1]]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_S_MAX, env=os.environ | proxies)
-        assert done.returncode == 0, (done.stdout + done.stderr)[-4000:]
-        shutil.rmtree(root / "var/cache/apt/archives")
-        (root / "etc/apt/apt.conf.d/90test-machine").write_text("\n".join([*apt, ""]))
-        _copy_pip_settings(root)
-        _output("tar", "-C", str(root), "-cf", f"{folder}/base.tar", ".")
-        path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        _succeeded(podman("import", "--change", path, f"{folder}/base.tar", BASE, timeout=BUILD_S_MAX))
+    command = ["debootstrap", "--variant=minbase", "--include=ca-certificates", suite, str(root), *mirrors[:1]]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_S_MAX, env=os.environ | proxies)
+    assert done.returncode == 0, (done.stdout + done.stderr)[-4000:]
+    shutil.rmtree(root / "var/cache/apt/archives")
+    (root / "etc/apt/apt.conf.d/90test-machine").write_text("\n".join([*apt, ""]))
+    _copy_pip_settings(root)
+
+
+def _add_debian_with_python(root: Path) -> None:
+    _add_debian(root, "trixie")
+    add_python(root)
+
+
+def _add_node(root: Path) -> None:
+    """Lay out this machine's Node.js and npm as in the official image. Debian's need libraries that it lacks."""
+    node, npm = (Path(shutil.which(name) or name).resolve() for name in ("node", "npm"))
+    shutil.copytree(npm.parents[1], root / "usr/local/lib/node_modules/npm", symlinks=True)
+    (root / "usr/local/bin").mkdir()
+    shutil.copy(node, root / "usr/local/bin/node")
 
 
 def _copy_pip_settings(root: Path) -> None:
@@ -138,7 +170,7 @@ def offline_packages(folder: Path, requirements: Path) -> tuple[str, ...]:
     """Download an app's wheels, and return the options that make them a container's only package index."""
     wheels = folder / "wheels"
     with in_the_machines_network():
-        download = ("download", "--quiet", "--only-binary=:all:", "--python-version=3.11", f"--dest={wheels}")
+        download = ("download", "--quiet", "--only-binary=:all:", f"--dest={wheels}")
         _output(sys.executable, "-m", "pip", *download, "-r", str(requirements))
     (folder / "pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
     return ("--volume", f"{wheels}:/wheels:ro", "--volume", f"{folder}/pip.conf:/etc/pip.conf:ro")

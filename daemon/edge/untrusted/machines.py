@@ -13,7 +13,9 @@ from math import inf
 import trio
 
 from daemon.cluster.core import NodeCore
+from daemon.config.config import PRIVATE_NETWORKS
 from daemon.config.inside_addresses import read_untrusted_hosts, untrusted_hosts_path
+from daemon.config.machine_network import read_machine_network
 from mesh.http.proxies import Address, plain_address
 from mesh.http.visitors import hop_address
 from mesh.names import NodeId
@@ -44,10 +46,24 @@ async def list_untrusted_machines(core: NodeCore) -> None:
 def machine_hosts(seen: str, claimed: Sequence[bytes]) -> set[Address]:
     """Return a machine's addresses, given the one that its link comes from and those that it reports.
 
-    Behind a NAT, it reports addresses of another network, which other machines may have in this one.
+    Behind a NAT or across the internet, it reports addresses of another network, which other machines may have in this
+    one. It could also name the owner's devices to shut them out.
     """
     source, hosts = plain_address(seen), set(map(ip_address, claimed))
-    return {host for host in (hosts if source in hosts else {source}) if not host.is_loopback}
+    if source not in hosts or not _is_neighbour(source):
+        hosts = {source}
+    return {host for host in hosts if not host.is_loopback}
+
+
+def _is_neighbour(source: Address) -> bool:
+    """Check whether an address is another machine's on a private network, or in the home network's IPv6 prefixes."""
+    if source.is_link_local or any(source in network for network in PRIVATE_NETWORKS):
+        return not source.is_loopback  # a local proxy or tunnel may carry a link from anywhere
+    try:
+        return source.version == 6 and any(source in prefix for prefix in read_machine_network().lan)
+    except OSError as error:
+        logger.debug("%s counts as a neighbour, because the routes are unknown: %s", source, error)
+        return True  # its apps must not become inside visitors
 
 
 def _current(core: NodeCore, known: Hosts) -> Hosts:

@@ -3,10 +3,12 @@
 import json
 import sys
 from contextlib import closing
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
+from types import SimpleNamespace
 
 import pytest
 
+from daemon.edge.untrusted import machines
 from daemon.edge.untrusted.machines import machine_hosts
 from tests.e2e import namespaces
 from tests.e2e.namespaces import Namespace
@@ -69,3 +71,18 @@ def test_the_addresses_that_an_untrusted_node_reports_count_only_without_a_nat()
     claimed = [each.packed for each in (*own, ip_address("127.0.0.1"))]
     assert machine_hosts("::ffff:192.168.1.20", claimed) == own
     assert machine_hosts("11.77.1.2", claimed) == {ip_address("11.77.1.2")}
+
+
+@pytest.mark.parametrize(
+    ("source", "listed"),
+    [
+        ("11.77.1.2", ["11.77.1.2"]),
+        ("2a0f:9::2", ["2a0f:9::2"]),
+        ("127.0.0.1", []),
+        (NEIGHBOUR, [NEIGHBOUR, "192.168.1.20", "2a0f:1:2:3::20"]),
+    ],
+)
+def test_only_a_neighbours_report_shuts_out_addresses_of_the_lan(monkeypatch, source, listed):
+    monkeypatch.setattr(machines, "read_machine_network", lambda: SimpleNamespace(lan=[ip_network("2a0f:1:2:3::/64")]))
+    claimed = [ip_address(each).packed for each in (source, "192.168.1.20", "2a0f:1:2:3::20")]
+    assert machine_hosts(source, claimed) == set(map(ip_address, listed))

@@ -249,5 +249,6 @@ def add_exposure_flags(group: Any) -> None:
     group.add_argument(
         "--inside",
         metavar="ADDRESS[,...]",
-        help="addresses or ranges whose visitors get every app: also `private` (the default), `router` or `none`",
+        help="addresses or ranges whose visitors get every app: also `private` (the default), `router` or `none`; "
+        "`not:ADDRESS` makes an exception, as a TCP tunnel needs",
     )

@@ -40,7 +40,8 @@ def loop_findings(client: Client) -> Iterator[Finding]:
         text = f"{loop['app']} seems to be in a redirect loop for requests from {loop['peer'] or 'a trusted proxy'}"
         hint = "make the proxy send X-Forwarded-Proto, and the app trust that header"
         if peer := loop["peer"]:
-            hint = f"if {peer} is your proxy or tunnel, restart the node with `--trusted-proxies {peer}`, and {hint}"
+            proxy = f"if {peer} is an HTTP proxy that appends to X-Forwarded-For"
+            hint = f"{proxy}, restart the node with `--trusted-proxies {peer}`, and {hint}"
         yield _failed(f"{text}, last at {loop['at']}", hint)
 
 

@@ -104,7 +104,8 @@ def _configure_domains(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--trusted-proxies",
         metavar="ADDRESS[,...]",
-        help="IP addresses or ranges of reverse proxies whose X-Forwarded-* headers are passed on to apps",
+        help="IP addresses or ranges of reverse proxies that append to X-Forwarded-For, and whose X-Forwarded-* "
+        "headers are passed on to apps; never a TCP tunnel",
     )
     group = parser.add_argument_group(
         "domains and HTTPS", "These are remembered for later starts.\nThe value `off` clears one."

@@ -41,6 +41,7 @@ def access_changes(machines: Sequence[Machine], source: Source) -> list[str]:
     try:
         notices += closed_apps(get)
         notices += closed_domains(get)
+        notices += narrowed_apps(get)
     except FailedError as error:  # an upgrade may be the cure for a node that does not answer
         notices.append(f"cannot tell which apps outside visitors will no longer reach: {error}")
     try:
@@ -112,6 +113,22 @@ def closed_files(get: Get) -> list[str]:
         f"`find {shlex.quote(share['path'])} -user root ! -perm -o=r -exec chown 65533:65533 {{}} +` on {share['node']}"
         for share in get("/v1/folders")["shares"]
         if share["apps"] and not share["writable"]
+    ]
+
+
+def narrowed_apps(get: Get) -> list[str]:
+    """Name the apps with `inside` in `http.allow`, which may refuse visitors whom they admit now.
+
+    The old API tells neither a node's trusted proxies nor the ways by which its visitors come.
+    """
+    apps = [get(f"/v1/apps/{each['name']}") for each in get("/v1/apps")["apps"]]
+    names = [app["name"] for app in apps if "inside" in _setting(app, "http.allow")]
+    if not names:
+        return []
+    return [
+        f"`inside` in the `http.allow` of {', '.join(names)} will no longer admit visitors who come from the router, "
+        "as those at home do who open your public address, or from a range in --trusted-proxies; "
+        "let your LAN's DNS give a node's own address, and name only the proxies themselves"
     ]
 
 

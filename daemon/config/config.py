@@ -86,6 +86,7 @@ class InsideSetting:
     named: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
     has_private: bool = False
     has_router: bool = False
+    excluded: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()  # these beat every other entry
 
     def __bool__(self) -> bool:
         return bool(self.named) or self.has_private or self.has_router
@@ -300,12 +301,18 @@ def _labels(value: object) -> tuple[tuple[str, str], ...]:
 
 
 def parse_inside(value: object) -> InsideSetting:
-    """Read the `inside` setting: `none`, or addresses, ranges and the words `private` and `router`."""
+    """Read the `inside` setting: `none`, or addresses, ranges, `not:ADDRESS` and the words `private` and `router`."""
     items = [str(item).strip() for item in (value if isinstance(value, list | tuple) else str(value).split(","))]
     if items == ["none"]:
         return InsideSetting()
-    named = _networks("inside", [item for item in items if item not in ("private", "router")])
-    return InsideSetting(named, has_private="private" in items, has_router="router" in items)
+    exceptions = [item for item in items if item.startswith("not:") and item != "not:"]
+    named = _networks("inside", [item for item in items if item not in ("private", "router", *exceptions)])
+    excluded = _networks("inside", [item.removeprefix("not:") for item in exceptions])
+    setting = InsideSetting(named, has_private="private" in items, has_router="router" in items, excluded=excluded)
+    if excluded and not setting:
+        hint = f"write `--inside private,{','.join(exceptions)}`"
+        raise UsageError("invalid value of inside", why="it has only exceptions, so nobody would be inside", hint=hint)
+    return setting
 
 
 def _networks(setting: str, value: object) -> tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...]:

@@ -52,6 +52,6 @@ def setting_notices(config: Config, addresses: Addresses) -> list[str]:
             "visitors through a container's port mapping may count as outside, and get only public apps; "
             "if only you reach that port, add `--inside private,router`"
         )
-    if networks and config.inside and not is_within("127.0.0.1", networks):
+    if networks and config.inside and not (config.inside.excluded or is_within("127.0.0.1", networks)):
         notices.append("--inside does not list 127.0.0.1, so this machine is outside too; add it, or add `private`")
     return notices

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
-from ipaddress import ip_address, ip_network
+from collections.abc import Callable, Iterable
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from math import inf
 from pathlib import Path
 
@@ -32,7 +32,7 @@ class InsideAddresses:
     """The set of the inside visitors' addresses. It follows changes of the machine's networks.
 
     An address that stands for other visitors is outside unless the setting names it alone: that of a router, of a
-    trusted proxy, or of an untrusted node's machine.
+    trusted proxy, or of an untrusted node's machine. Against a range of trusted proxies, a range that is no wider does.
 
     Args:
         is_for_dns: Admit the router of a real machine, which forwards the LAN's queries from its own address.
@@ -43,23 +43,36 @@ class InsideAddresses:
         self._config, self._note = config, note
         self._admits_routers = self._setting.has_router or (is_for_dns and not is_in_container())
         self._is_rootless = is_in_rootless_container()
+        self._noted: set[str] = set()
         self._read_at = -inf
         self._machine: MachineNetwork | None = None
         self._untrusted: frozenset[Address] = frozenset()
 
     def __contains__(self, address: Address) -> bool:
         setting = self._setting
+        if any(address in network for network in setting.excluded):
+            return False
         if ip_network(address) in setting.named:
             return True
-        if str(address) not in THIS_MACHINE and any(address in each for each in self._config.trusted_proxies):
-            return False
-        if address.is_loopback:
-            return setting.covers(address)
         try:
-            return self._is_inside(address, self._current_network())
+            if address.is_loopback:
+                is_inside = setting.covers(address)
+            else:
+                is_inside = self._is_inside(address, self._current_network())
         except OSError as error:  # the node is out of descriptors, or has no route to the address
             logger.debug("%s counts as outside, because its route is unknown: %s", address, error)
             return False
+        if not is_inside or str(address) in THIS_MACHINE:
+            return is_inside
+        if _longest_prefix(address, self._config.trusted_proxies) < 0 or self.overrides_proxy(address):
+            return True
+        self._note_proxy(address)
+        return False
+
+    def overrides_proxy(self, address: Address) -> bool:
+        """Check whether the setting names an address at least as narrowly as a range of trusted proxies does."""
+        proxy_bits = _longest_prefix(address, self._config.trusted_proxies)
+        return 0 <= proxy_bits <= _longest_prefix(address, self._setting.named) and proxy_bits < address.max_prefixlen
 
     def _is_inside(self, address: Address, machine: MachineNetwork) -> bool:
         if address in self._untrusted and address not in machine.own:
@@ -93,11 +106,24 @@ class InsideAddresses:
         return self._machine
 
     def _note_router(self, address: Address) -> None:
-        if self._note is not None:
-            why = "it is this machine's router, which may forward anybody"
-            cure = "if only you come that way, start the node with `--inside private,router`"
-            self._note("ingress.router", f"visitors from {address} count as outside, because {why}; {cure}")
-            self._note = None
+        why = "it is this machine's router, which may forward anybody"
+        cure = "if only you come that way, start the node with `--inside private,router`"
+        self._note_once("ingress.router", address, why, cure)
+
+    def _note_proxy(self, address: Address) -> None:
+        why = "--trusted-proxies has that address, and a proxy may forward anybody"
+        cure = "if it is a proxy, make it send X-Forwarded-For; if not, name only the proxies in --trusted-proxies"
+        self._note_once("ingress.proxy", address, why, f"{cure}, or add your devices' range to --inside")
+
+    def _note_once(self, kind: str, address: Address, why: str, cure: str) -> None:
+        if self._note is not None and kind not in self._noted:
+            self._noted.add(kind)
+            self._note(kind, f"visitors from {address} count as outside, because {why}; {cure}")
+
+
+def _longest_prefix(address: Address, networks: Iterable[IPv4Network | IPv6Network]) -> int:
+    """Return the prefix length of the narrowest network that has the address, or -1 if none has it."""
+    return max((network.prefixlen for network in networks if address in network), default=-1)
 
 
 def untrusted_hosts_path(home: Path) -> Path:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from functools import lru_cache
 from time import monotonic
+from typing import Protocol, runtime_checkable
 
 from mesh.http.messages import Endpoints, RequestHead, Via, tokens_of
-from mesh.http.proxies import THIS_MACHINE, Network, is_within, plain_address
+from mesh.http.proxies import THIS_MACHINE, Address, Network, is_within, plain_address
 from mesh.http.visitors import HOPS_MAX, hop_address, is_private
 
 FORWARDING_PREFIXES = (b"x-forwarded", b"x-original-forwarded-")
@@ -29,14 +30,23 @@ CLIENT_HEADERS = frozenset((b"x-real-ip", b"x-client-ip", b"true-client-ip", b"c
 HTTP_PORT = 80
 
 
+@runtime_checkable
+class ProxyOverrides(Protocol):
+    """A set of inside addresses that knows where a range of trusted proxies also has the owner's devices."""
+
+    def overrides_proxy(self, address: Address, /) -> bool: ...
+
+
 class InsideRule:
     """Tells inside visitors from outside ones.
 
     Args:
         networks: The addresses of inside visitors.
+        setting: The node's inside addresses, if `networks` are those of an app's `http.allow`.
     """
 
-    def __init__(self, networks: tuple[Network, ...]) -> None:
+    def __init__(self, networks: tuple[Network, ...], setting: tuple[Network, ...] = ()) -> None:
+        self._overrides = [each for each in setting or networks if isinstance(each, ProxyOverrides)]
         self._cached = lru_cache(maxsize=256)(lambda address, second: bool(address) and is_within(address, networks))
 
     def _has(self, address: str) -> bool:
@@ -47,7 +57,7 @@ class InsideRule:
         if endpoints.via not in (None, Via.PROXY) or endpoints.client is None:
             return False  # an untrusted node or a provider's edge could claim any address
         if not endpoints.visitor:
-            return self._has(endpoints.client[0]) and (endpoints.is_app or not _is_relayed(request, endpoints))
+            return self._has(endpoints.client[0]) and (endpoints.is_app or not self._is_relayed(request, endpoints))
         # Entries before the visitor's show that it is itself a proxy, which nobody declared.
         hops = tokens_of(request.headers, b"x-forwarded-for")
         earlier = hops[: -len(endpoints.forwarded_for)]
@@ -57,15 +67,16 @@ class InsideRule:
         is_confirmed = all(self._has(each) or (each and each in map(hop_address, hops)) for each in named)
         return is_near and is_confirmed and self._has(endpoints.visitor)
 
-
-def _is_relayed(request: RequestHead, endpoints: Endpoints) -> bool:
-    """Check whether the peer of a request that names no visitor is a proxy or a tunnel."""
-    if any(name in FORWARDING_HEADERS or name.startswith(FORWARDING_PREFIXES) for name, _ in request.headers):
-        return True
-    if request.http_1_0 and request.header(b"connection") == b"close":  # as nginx forwards by default
-        return True
-    assert endpoints.client is not None
-    return _is_relay(endpoints.client[0], request.host, endpoints.server or ("", 0), endpoints.is_proxy)
+    def _is_relayed(self, request: RequestHead, endpoints: Endpoints) -> bool:
+        """Check whether the peer of a request that names no visitor is a proxy or a tunnel."""
+        if any(name in FORWARDING_HEADERS or name.startswith(FORWARDING_PREFIXES) for name, _ in request.headers):
+            return True
+        if request.http_1_0 and request.header(b"connection") == b"close":  # as nginx forwards by default
+            return True
+        assert endpoints.client is not None
+        peer = endpoints.client[0]
+        is_proxy = endpoints.is_proxy and not any(each.overrides_proxy(plain_address(peer)) for each in self._overrides)
+        return _is_relay(peer, request.host, endpoints.server or ("", 0), is_proxy)
 
 
 @lru_cache(maxsize=256)

@@ -43,7 +43,8 @@ class RouteGuard:
 
 @lru_cache(maxsize=256)
 def _rule(allow: tuple[str, ...], inside: tuple[Network, ...]) -> InsideRule:
-    return InsideRule(tuple(each for item in allow for each in (inside if item == INSIDE else (ip_network(item),))))
+    networks = tuple(each for item in allow for each in (inside if item == INSIDE else (ip_network(item),)))
+    return InsideRule(networks, inside)
 
 
 def password_digest(password: bytes) -> bytes:

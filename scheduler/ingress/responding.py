@@ -129,7 +129,7 @@ class IngressResponder:
         """Check the visitor against the app's rules, and answer one that fails them. Remove the password."""
         context, request, endpoints, app = self._context, self._request, self._exchange.endpoints, self._app
         if not guard.allows(request, endpoints, context.config.allow_inside):
-            hint = "`http.allow` must list your address, and a proxy on the way must be in the node's --trusted-proxies"
+            hint = "`http.allow` must list your address, and an HTTP proxy on the way must be in --trusted-proxies"
             await self._answer(End.DENIED, 403, f"you may not visit app {app}", "ingress.forbidden", hint=hint)
             return False
         if not guard.has_password:
@@ -279,7 +279,9 @@ class IngressResponder:
             hint = "point this name at a trusted node that has --https, or at a proxy in its --trusted-proxies"
             await self._answer(End.DENIED, 403, title, "dashboard.untrusted", hint=hint)
         elif found.is_inside and not INSIDE_ONLY.allows(request, endpoints, context.config.allow_inside):
-            hint = "the node's --inside must list your address, and a proxy on the way must be in its --trusted-proxies"
+            hint = (
+                "the node's --inside must list your address, and an HTTP proxy on the way must be in --trusted-proxies"
+            )
             await self._answer(End.DENIED, 403, "only inside visitors get the dashboard", "dashboard.inside", hint=hint)
         elif client_scheme(request, endpoints) != "https":
             await self._refuse_plain(found)

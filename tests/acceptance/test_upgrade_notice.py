@@ -9,7 +9,7 @@ import pytest
 
 from bench.meshes import scratch
 from cli.ssh.remote.daemons import Daemon as RemoteDaemon
-from cli.upgrade.access_changes import closed_apps, closed_domains, closed_files
+from cli.upgrade.access_changes import closed_apps, closed_domains, closed_files, narrowed_apps
 from cli.upgrade.database_changes import database_changes
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.engine import engine_in
@@ -42,7 +42,10 @@ def test_it_names_the_apps_and_ports_that_close_unless_the_owner_has_chosen(node
     assert closed(node) == [wiki]
 
     deploy_app(node, "shop", public=True, publish=18071)
+    assert narrowed_apps(node.client.get) == []
     deploy_app(node, "family", http={"allow": ["inside"]})
+    (narrowed,) = narrowed_apps(node.client.get)
+    assert "`http.allow` of family will no longer admit visitors who come from the router" in narrowed
     assert deploy_echo(node, node.home.parent, "echo", "publish: 18072").status == 0
     echo = "echo at TCP port 18072; to publish it, run `freecloud apps set echo public=true`"
     assert closed(node) == [echo, wiki]

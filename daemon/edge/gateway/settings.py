@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from daemon.config.addresses import is_ip_address
 from daemon.config.api_settings import split_name
 from daemon.config.config import Config, is_loopback, is_unspecified, split_address
-from daemon.config.exposure import allow_inside, inside_networks
+from daemon.config.exposure import allow_inside, exposure_of
 from daemon.config.inside_addresses import Note
 from daemon.config.serving_limits import for_ingress
 from daemon.documents.status import Addresses
@@ -32,7 +32,8 @@ def ingress_config(config: Config, addresses: Addresses, note: Note | None = Non
     A hosted node's edge has no fixed address. Unless `trusted_proxies` is set, any private address counts as that edge.
     """
     ingress = for_ingress(config.limits, config.trusted_proxies)
-    ingress = replace(ingress, inside=inside_networks(config, note), allow_inside=allow_inside(config))
+    inside = allow_inside(config, note)  # `http.allow` refuses visitors with `--expose all` too, so it adds events
+    ingress = replace(ingress, inside=inside if exposure_of(config) == "public" else None, allow_inside=inside)
     ingress = replace(ingress, own_names=own_names(config, addresses))
     if config.domains.front and "https" in addresses:
         ingress = replace(ingress, http=replace(ingress.http, has_front=True))
@@ -92,7 +93,7 @@ def _route_notices(config: Config, addresses: Addresses) -> list[str]:
         if not config.trusted_proxies:
             notices.append(
                 "warning: all visitors have the proxy's address, for apps and for limits; "
-                "name the proxy with --trusted-proxies"
+                "if the proxy appends to X-Forwarded-For, name it with --trusted-proxies"
             )
     elif is_loopback(listener) and not is_local:
         notices.append(

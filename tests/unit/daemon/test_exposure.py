@@ -41,6 +41,11 @@ def inside_of(config):
         ({"inside": "none"}, [], "public", ""),
         ({"trusted_proxies": f"{LOCAL},{LAN}"}, [LOCAL], "public", ""),
         ({"trusted_proxies": "192.168.0.0/16", "inside": f"private,{LAN}"}, [LOCAL, LAN], "public", ""),
+        ({"trusted_proxies": "192.168.0.0/16"}, [LOCAL], "public", ""),
+        ({"trusted_proxies": "192.168.0.0/16", "inside": "private,192.168.213.0/24"}, [LOCAL, LAN], "public", ""),
+        ({"trusted_proxies": "192.168.213.64/28", "inside": "private,192.168.213.0/24"}, [LOCAL], "public", ""),
+        ({"inside": "private,not:127.0.0.1"}, [LAN], "public", ""),
+        ({"inside": f"private,{LAN},not:192.168.0.0/16,not:::1"}, [LOCAL], "public", ""),
         ({"expose": "all", "inside": "private"}, None, "all", "affects only apps with `http.allow`"),
         ({"public_url": URL, "expose": "public"}, None, "", ""),
         ({"public_url": URL, "expose": "all"}, None, "", "no effect on a gateway"),
@@ -60,6 +65,12 @@ def test_the_environment_and_the_file_set_them_too(tmp_path):
     assert inside_of(start(tmp_path)) == [OFFICE]
     assert inside_of(start(tmp_path, {"FREECLOUD_INSIDE": "private"})) == [LOCAL, LAN]
     assert exposure_of(start(tmp_path, {"FREECLOUD_EXPOSE": "all"})) == "all"
+
+
+@pytest.mark.parametrize("value", ["not:10.0.0.1", "private,not:", "private,not:router"])
+def test_an_exception_needs_an_address_and_a_rule(tmp_path, value):
+    with pytest.raises(UsageError, match=r"invalid .*inside"):
+        start(tmp_path, inside=value)
 
 
 @pytest.mark.integration

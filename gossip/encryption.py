@@ -29,12 +29,12 @@ import struct
 from collections.abc import Callable, Mapping
 from dataclasses import field
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from nacl.exceptions import CryptoError
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, ProtocolError
 from mesh.names import NodeId, base32
+from mesh.security.aes import LightGcm
 
 FORMAT = 1
 _HEADER = struct.Struct(">BI16sQ8sQ")
@@ -111,7 +111,7 @@ class _Sender:
     boot: _Boot
     heard_at: float
     windows: dict[int, _Window] = field(default_factory=dict)  # keyed by key generation, like `ciphers`
-    ciphers: dict[int, AESGCM] = field(default_factory=dict)
+    ciphers: dict[int, LightGcm] = field(default_factory=dict)
 
     @property
     def generation(self) -> int:
@@ -157,7 +157,7 @@ class DatagramCipher:
         self._boot_nonce = _wire_nonce(boot_nonce)
         self._is_member = is_member
         self._counter = 0
-        self._cipher: tuple[GossipKey, AESGCM] | None = None
+        self._cipher: tuple[GossipKey, LightGcm] | None = None
         self._outgoing: GossipKey | None = None
         self._outgoing_until = 0.0
         self._senders: dict[NodeId, _Sender] = {}  # the currently accepted boot of each sender
@@ -254,7 +254,7 @@ class DatagramCipher:
         cipher = sender.ciphers.get(generation) or _cipher(key, raw_id, boot_counter, boot_nonce)
         try:
             plaintext = cipher.decrypt(_nonce(counter), datagram[HEADER_BYTES:], datagram[:HEADER_BYTES])
-        except InvalidTag:
+        except CryptoError:
             raise self._refuse("tag", "the datagram failed authentication") from None
         sender.ciphers[generation] = cipher
         sender.windows[generation] = window
@@ -309,10 +309,10 @@ def _raw_id(node_id: NodeId) -> bytes:
     return base64.b32decode(node_id.upper() + "=" * (-len(node_id) % 8))
 
 
-def _cipher(key: GossipKey, raw_id: bytes, boot_counter: int, boot_nonce: bytes) -> AESGCM:
+def _cipher(key: GossipKey, raw_id: bytes, boot_counter: int, boot_nonce: bytes) -> LightGcm:
     """Derive the AES-GCM cipher for one run of one sender's process from a shared gossip key."""
     context = raw_id + boot_counter.to_bytes(8, "big") + boot_nonce
-    return AESGCM(hashlib.blake2b(context, key=key.key, digest_size=32, person=b"freecloud-gossip").digest())
+    return LightGcm(hashlib.blake2b(context, key=key.key, digest_size=32, person=b"freecloud-gossip").digest())
 
 
 def _nonce(counter: int) -> bytes:

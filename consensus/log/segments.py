@@ -31,12 +31,12 @@ import zlib
 from collections.abc import Sequence
 from enum import IntEnum
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from nacl.exceptions import CryptoError
 
 from consensus.log.flipped_bit import find_flipped
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
+from mesh.security.aes import LightGcm
 
 HEADER_BYTES = 4096
 """The header has a page of its own, so that writing a record never rewrites it."""
@@ -166,7 +166,7 @@ class SegmentCipher:
         key = hashlib.blake2b(
             header.store_id + header.salt, key=master_key, digest_size=32, person=b"freecloud-log-1"
         ).digest()
-        self._cipher = AESGCM(key)
+        self._cipher = LightGcm(key)
 
     def encrypt_unit(self, records: Sequence[Record], offset: int, chain: int) -> tuple[bytes, int]:
         """Frame and encrypt the records of one write at `offset`. Return the bytes and the last record's CRC.
@@ -257,7 +257,7 @@ class SegmentCipher:
         """Return whether a log record decrypts. This confirms a one-bit repair, because a CRC can match by chance."""
         try:
             self._cipher.decrypt(frame.nonce, frame.body, self._associated_data(frame.packed, frame.offset))
-        except InvalidTag:
+        except CryptoError:
             return False
         return True
 
@@ -298,7 +298,7 @@ class SegmentCipher:
             )
         try:
             body = self._cipher.decrypt(frame.nonce, frame.body, self._associated_data(frame.packed, frame.offset))
-        except InvalidTag as error:
+        except CryptoError as error:
             # The CRC is valid, so the key is wrong. The log is intact and must not be discarded as corrupt.
             raise DamagedError(
                 "cannot decrypt the Raft log with this node's key",

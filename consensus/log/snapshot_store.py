@@ -20,13 +20,13 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from nacl.exceptions import CryptoError
 
 from consensus.log.disk import Disk, NoSpace
 from consensus.raft.messages import RAFT, Configuration, SnapshotMeta
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
+from mesh.security.aes import LightGcm
 
 SUFFIX = ".snapshot"
 TEMPORARY = ".new"
@@ -187,12 +187,12 @@ class SnapshotStore:
                 encrypted = read(offset, min(CHUNK_BYTES, length - start) + _TAG_BYTES)
                 chunks.append(cipher.decrypt(_nonce(number), encrypted, _associated_data(header, number)))
                 offset += len(encrypted)
-        except (InvalidTag, ProtocolError, ValueError) as error:
+        except (CryptoError, ProtocolError, ValueError) as error:
             raise _damaged(name, f"decryption failed at byte {offset}") from error
         return SnapshotMeta(index, term, configuration), b"".join(chunks)
 
-    def _cipher(self, salt: bytes) -> AESGCM:
-        return AESGCM(hashlib.blake2b(salt, key=self._key, digest_size=32, person=b"freecloud-snap-1").digest())
+    def _cipher(self, salt: bytes) -> LightGcm:
+        return LightGcm(hashlib.blake2b(salt, key=self._key, digest_size=32, person=b"freecloud-snap-1").digest())
 
 
 def _parsed(text: str) -> SnapshotName | None:

@@ -23,6 +23,7 @@ from daemon.web.problems import problem
 from mesh.dataclass import enable_lazy_methods
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 from mesh.loop.descriptors import raise_limit
+from mesh.loop.lean_imports import enable_lean_imports, import_shutil_alone
 
 if TYPE_CHECKING:
     from daemon.edge.hosted.startup import HostedStart
@@ -132,5 +133,7 @@ if __name__ == "__main__":
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     sys.excepthook = _log_crash
     enable_lazy_methods()
+    enable_lean_imports()
+    import_shutil_alone()
     with container_lifetime():
         sys.exit(main(sys.argv[1:]))

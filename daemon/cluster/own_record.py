@@ -16,7 +16,6 @@ from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config, is_loopback
 from daemon.config.exposure import exposure_of, is_ingress_open
-from daemon.documents.status import Addresses
 from daemon.local.node_usage import CpuUse
 from daemon.local.shares import ShareWatch
 from daemon.version import VERSION
@@ -46,6 +45,7 @@ from scheduler.runtimes.sandbox import SandboxLevel
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
+    from daemon.documents.status import Addresses
     from gossip.service import Gossip
 
 REFRESH_S = 10.0

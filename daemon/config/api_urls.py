@@ -9,15 +9,18 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from daemon.config.addresses import is_ip_address
 from daemon.config.api_settings import split_name
 from daemon.config.config import Config, is_loopback, is_unspecified, split_address
 from daemon.config.exposure import inside_networks, serves_only_public
-from daemon.documents.status import Addresses
 from mesh.http.proxies import is_within
 from mesh.http.remote_urls import is_local_host
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
 
 HTTPS_PORT = 443
 SIOCGIFADDR = 0x8915

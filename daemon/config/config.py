@@ -9,7 +9,6 @@ import ipaddress
 import os
 import re
 import socket
-import tomllib
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
@@ -246,6 +245,8 @@ def _read_toml(path: Path) -> dict[str, object]:
         raise UsageError(f"cannot read {path}", why=error.strerror or "", hint="choose another --home") from error
     except ValueError as error:
         raise UsageError(f"cannot read {path} as text", why=str(error)) from error
+    import tomllib  # most nodes have no such file
+
     try:
         values = tomllib.loads(re.sub(r"\r\n?", "\n", content))
     except tomllib.TOMLDecodeError as error:

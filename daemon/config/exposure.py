@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from daemon.config.config import Config, is_loopback
 from daemon.config.inside_addresses import InsideAddresses, Note
 from daemon.config.machine_network import is_in_container
-from daemon.documents.status import Addresses
 from mesh.http.proxies import Network, is_within
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
 
 
 def inside_networks(config: Config, note: Note | None = None) -> tuple[Network, ...] | None:

@@ -11,6 +11,7 @@ import socket
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -20,9 +21,11 @@ from daemon.config.domain_settings import remember_domain_settings
 from daemon.config.home import Home, load_ports, save_ports
 from daemon.config.network_settings import remember_network_settings
 from daemon.config.port_holders import holders_of
-from daemon.documents.status import Addresses
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
 
 TRIES = 200
 """So many ports above the default are tried; five nodes on one machine need five each."""
@@ -143,9 +146,13 @@ def open_listeners(config: Config, home: Home, https: socket.socket | None = Non
             opened.close()
         raise
     gossip, (unix, sql_unix) = bound[bound.index(tcp["mesh"]) + 1], bound[-2:]
-    addresses = Addresses(
-        mesh=found["mesh"], http=found["http"], ingress=found["ingress"], sql=found["sql"], s3=found["s3"]
-    )
+    addresses: Addresses = {
+        "mesh": found["mesh"],
+        "http": found["http"],
+        "ingress": found["ingress"],
+        "sql": found["sql"],
+        "s3": found["s3"],
+    }
     if "https" in tcp:
         addresses["https"] = found["https"]
         notices += _https_notices(config, addresses["ingress"])

@@ -6,11 +6,14 @@ import json
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
-from daemon.documents.status import Addresses
-from daemon.documents.system import Ready as ReadyDocument
 from mesh.names import NodeId
 from scheduler.runtimes.logs import escape_controls
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
+    from daemon.documents.system import Ready as ReadyDocument
 
 STDERR = 2
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.documents.status import RefusalKind
 from daemon.local.limit_names import describe_limit
 from mesh.errors import LIMIT, FreecloudError
 from mesh.loop.sleep import sleep_on_grid
@@ -23,6 +22,7 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 
 if TYPE_CHECKING:
+    from daemon.documents.status import RefusalKind
     from gossip.service import Gossip
     from mesh.http.server import HttpStatistics
 
@@ -76,7 +76,7 @@ API_CODES: Mapping[str, RefusalKind] = {
 }
 """The kind of rejection for each API error code that may indicate abuse. Other codes are ordinary client errors."""
 
-Count = Callable[[], Mapping[RefusalKind, int]]
+type Count = Callable[[], Mapping[RefusalKind, int]]
 CountByCode = Callable[[], Mapping[str, int]]
 
 

@@ -9,11 +9,14 @@ These responses do not use Starlette, which would add several megabytes to a hos
 from __future__ import annotations
 
 import json
+from typing import TYPE_CHECKING
 
-from daemon.documents.system import Health
 from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.http.asgi import Application, Receive, Scope, Send
+
+if TYPE_CHECKING:
+    from daemon.documents.system import Health
 
 LIVE, READY = "/healthz", "/readyz"
 

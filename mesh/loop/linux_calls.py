@@ -1,14 +1,24 @@
 """Linux system calls that portable Python builds, such as conda's and uv's, omit from `os` and `signal`.
 
 Ruff's `banned-api` rule keeps other modules from using the omitted names. The shim that supervises each app imports
-this module, so it imports only `os` until a fallback is needed.
+this module, so it uses `_ctypes`, which takes a tenth of the memory of `ctypes`.
 """
 
 from __future__ import annotations
 
+import _ctypes
+import errno
 import os
 
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on every architecture
+
+
+class _Long(_ctypes._SimpleCData):  # type: ignore[type-arg]  # generic only in the stubs
+    _type_ = "l"
+
+
+class _Function(_ctypes.CFuncPtr):
+    _flags_ = _ctypes.FUNCFLAG_CDECL | _ctypes.FUNCFLAG_USE_ERRNO
 
 
 def memory_file(name: str) -> int:
@@ -71,16 +81,20 @@ def sync_file_system(folder: os.PathLike[str]) -> None:
         os.close(descriptor)
 
 
+def filter_argument(steps: bytearray) -> bytes:
+    """Return the sock_fprog of a BPF filter, which must stay alive until the kernel has read it."""
+    place = _ctypes.addressof(_Long.from_buffer(steps))
+    return (len(steps) // 8).to_bytes(8, "little") + place.to_bytes(8, "little")
+
+
 def _call(name: str, *arguments: int | bytes) -> int:
     """Call a function of the C library whose result fits an int. Numbers are passed as longs, so 0 is also NULL."""
-    import ctypes
-    import errno
-
-    function = getattr(ctypes.CDLL(None, use_errno=True), name, None)
-    if function is None:
-        raise OSError(errno.ENOSYS, f"the C library has no {name}")
-    words = [ctypes.c_long(each) if isinstance(each, int) else each for each in arguments]
+    try:
+        function = _Function(_ctypes.dlsym(0, name))  # 0 is RTLD_DEFAULT
+    except OSError as error:
+        raise OSError(errno.ENOSYS, f"the C library has no {name}") from error
+    words = [_Long(each) if isinstance(each, int) else each for each in arguments]
     while (result := int(function(*words))) < 0:
-        if (code := ctypes.get_errno()) != errno.EINTR:
+        if (code := _ctypes.get_errno()) != errno.EINTR:
             raise OSError(code, os.strerror(code))
     return result

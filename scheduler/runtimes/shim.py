@@ -7,7 +7,7 @@ status, and stops it if no daemon renews its lease in time.
        ▲                         │ ▲
        └── unix socket, JSON ────┘ └── stdout, stderr by pipes, into bounded, rotated logs
 
-It is started as `python -I -S shim.py` and must stay small: 3.7 MB of private memory. It uses the C modules behind
+It is started as `python -I -S shim.py` and must stay small: 3.9 MB of private memory. It uses the C modules behind
 `json` and `socket`, because the wrappers import `re` and `enum` and add 1.8 MB. Compiling the code would add 1.2 MB, so
 this script holds only the entry point, and `shim_run.py` and its imports load from the bytecode cache. Everything is
 imported before the app starts, so an upgrade on disk does not affect a running shim. The shim is single-threaded,
@@ -37,6 +37,9 @@ import sys
 if __name__ == "__main__":
     # Isolated mode knows no folder but the standard library's; the shim's parts are found beside this file.
     sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))  # noqa: PTH100, PTH120
+    from mesh.loop.lean_imports import enable_lean_imports
+
+    enable_lean_imports()
 
 from scheduler.runtimes.shim_run import Shim
 from scheduler.runtimes.shim_wire import decode

@@ -24,8 +24,8 @@ from __future__ import annotations
 import _socket
 import os
 import select
+import sys
 import time
-from array import array
 
 from scheduler.runtimes.shim_connects import connect_without_waiting, copy_socket
 from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, SOCK_STREAM, handshake_filter, loopback_address, port_of
@@ -248,7 +248,7 @@ class ServiceDialer:
         accepted.close()
 
     def _hand_over(self, dial: _Dial, accepted: _socket.socket) -> None:
-        rights = (_socket.SOL_SOCKET, _socket.SCM_RIGHTS, array("i", [accepted.fileno()]).tobytes())
+        rights = (_socket.SOL_SOCKET, _socket.SCM_RIGHTS, accepted.fileno().to_bytes(4, sys.byteorder))
         self._call_daemon(f"1 {'visit' if dial.goal.node_address else 'carry'} {dial.goal.wanted}", rights).close()
         self._finish(dial, 0)
 

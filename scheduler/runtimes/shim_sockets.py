@@ -32,8 +32,8 @@ import _socket
 import fcntl
 import os
 import select
-from array import array
 
+from mesh.loop.linux_calls import filter_argument
 from scheduler.runtimes.shim_log import LogRateLimiter
 from scheduler.runtimes.shim_ports import PortLists
 from scheduler.runtimes.shim_refusals import CLOSED, INTERNAL, NOT_FOR_APPS, Refusals, is_ours
@@ -51,7 +51,6 @@ from scheduler.runtimes.socket_rules import (
     SOCK_STREAM,
     WRONG_PORT,
     datagram_filter,
-    filter_argument,
     host_of,
     is_loopback,
     is_near,
@@ -239,22 +238,20 @@ class SocketBroker:
 
         An app could write to the channel later, so only a launcher's announced TAP device is read after it.
         """
-        descriptors = array("i")
+        descriptors: list[int] = []
         wants_names = self._network_settings is not None and self._networks is None
         try:
-            room = _socket.CMSG_LEN(descriptors.itemsize * NAME_DESCRIPTORS)
+            room = _socket.CMSG_LEN(4 * NAME_DESCRIPTORS)
             word, ancillary, _, _ = self._channel.recvmsg(1, room, _socket.MSG_CMSG_CLOEXEC)
         except OSError:
             word, ancillary = b"", []
         for level, kind, content in ancillary:
             if level == _socket.SOL_SOCKET and kind == _socket.SCM_RIGHTS:
-                descriptors.frombytes(content)
+                descriptors += memoryview(content).cast("i")
         if descriptors and wants_names and (settings := self._network_settings):
             from scheduler.runtimes.shim_networks import Networks
 
-            self._networks = Networks(
-                settings, [*descriptors], self._refusals, watch=self._watch, unwatch=self._unwatch
-            )
+            self._networks = Networks(settings, descriptors, self._refusals, watch=self._watch, unwatch=self._unwatch)
             return
         awaits_tap = word == b"s" and self._listener < 0
         if descriptors and self._listener < 0:
@@ -264,7 +261,7 @@ class SocketBroker:
             from scheduler.runtimes.shim_tap import TapGuard
 
             note = (lambda text: None) if self._is_internal else self._refusals.note
-            self._tap = TapGuard([*descriptors], self._lists, note, watch=self._watch, unwatch=self._unwatch)
+            self._tap = TapGuard(descriptors, self._lists, note, watch=self._watch, unwatch=self._unwatch)
         if not awaits_tap:
             self._close_channel()  # the launcher waits for this
 
@@ -516,7 +513,7 @@ class SocketBroker:
 
 
 def _attach(sock: _socket.socket, steps: bytes) -> None:
-    kept = array("B", steps)
+    kept = bytearray(steps)
     sock.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, filter_argument(kept))
 
 

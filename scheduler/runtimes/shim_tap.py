@@ -15,8 +15,8 @@ import _socket
 import fcntl
 import os
 import time
-from array import array
 
+from mesh.loop.linux_calls import filter_argument
 from scheduler.runtimes.machine_hosts import ipv4_hosts
 from scheduler.runtimes.socket_rules import (
     AF_INET,
@@ -24,7 +24,6 @@ from scheduler.runtimes.socket_rules import (
     SLIRP_HOSTS,
     SO_ATTACH_FILTER,
     SOCK_DGRAM,
-    filter_argument,
     frame_filter,
 )
 
@@ -84,10 +83,10 @@ class TapGuard:
         try:
             rules = ipv4_hosts(), self._lists.open_udp(), self._lists.of_other_nodes(SOCK_DGRAM)
             if rules != self._rules:
-                steps = array("B", frame_filter(*rules))
+                steps = bytearray(frame_filter(*rules))
                 fcntl.ioctl(self._tap, TUNATTACHFILTER, filter_argument(steps))
                 if self._dropped:
-                    steps = array("B", frame_filter(*rules, is_opposite=True))
+                    steps = bytearray(frame_filter(*rules, is_opposite=True))
                     self._dropped.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, filter_argument(steps))
                 self._rules = rules
         except OSError as error:

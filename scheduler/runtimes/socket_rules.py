@@ -26,10 +26,6 @@ Source: `linux/filter.h`, `net/core/filter.c` (the ancillary loads), socket(7) o
 
 from __future__ import annotations
 
-TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
-if TYPE_CHECKING:
-    from array import array
-
 AF_UNSPEC, AF_UNIX, AF_INET, AF_INET6, AF_NETLINK = 0, 1, 2, 10, 16
 SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 1, 2, 3
 SOCK_KIND, SOCK_NONBLOCK, SOCK_CLOEXEC = 0xF, 0o4000, 0o2000000
@@ -200,12 +196,6 @@ def _node_steps(nodes: PortsByHost, v4_at: int, v6_at: int, header: int, port: S
                 steps[:0] = [*test, (JUMP, 0, 0, len(steps) - len(ending))]
         found += steps if len(steps) > len(ending) + 1 else []
     return found
-
-
-def filter_argument(steps: array[int]) -> bytes:
-    """Return the sock_fprog of a filter, which must stay alive until the kernel has read it."""
-    place, length = steps.buffer_info()
-    return (length // 8).to_bytes(8, "little") + place.to_bytes(8, "little")
 
 
 def show_nodes(entries: list[NodeEntry]) -> bytes:

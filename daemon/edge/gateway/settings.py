@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from dataclasses import replace
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from daemon.config.addresses import is_ip_address
@@ -12,10 +13,12 @@ from daemon.config.config import Config, is_loopback, is_unspecified, split_addr
 from daemon.config.exposure import allow_inside, exposure_of
 from daemon.config.inside_addresses import Note
 from daemon.config.serving_limits import for_ingress
-from daemon.documents.status import Addresses
 from mesh.http.limits import GatewayMode
 from mesh.transports.address import link_address
 from scheduler.ingress.context import IngressConfig
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
 
 CONTAINER_HOSTS = ("host.docker.internal", "host.containers.internal")
 """The names by which the containers of Docker and Podman reach their machine."""

@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
 from daemon.cluster.shutdown import DRAIN_S
 from daemon.config.config import Config
 from daemon.config.listeners import trio_listener
-from daemon.documents.status import Addresses
 from daemon.edge.gateway.demand_reports import REPORT_DEMAND, REPORT_EVERY_S, report_of
 from daemon.edge.gateway.endpoints import GatewayEndpoints
 from daemon.edge.gateway.settings import ingress_config, is_behind_edge
@@ -37,6 +37,9 @@ from scheduler.ingress.untrusted import (
     GatewayUpstreams,
     trusted_target,
 )
+
+if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
 
 
 class UntrustedGateway:

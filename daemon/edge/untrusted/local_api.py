@@ -10,8 +10,6 @@ import trio
 
 from daemon.cluster.level_hold import add_hold
 from daemon.cluster.membership import MeshFile
-from daemon.documents.status import Addresses, Status
-from daemon.documents.system import StopCheck, StopFinding, StopLine
 from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.local.headroom import MIB, Headroom
 from daemon.local.refusals import Refusals
@@ -24,6 +22,8 @@ from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
 
 if TYPE_CHECKING:
+    from daemon.documents.status import Addresses, Status
+    from daemon.documents.system import StopCheck, StopFinding, StopLine
     from daemon.web.answers import Emit
 
 
@@ -93,7 +93,7 @@ class UntrustedApi:
             case "http", "POST", "/v1/daemon/stop":
                 from daemon.web.answers import Lines  # it loads Starlette
 
-                return Lines[StopLine](lambda emit: self._say_and_stop(emit))
+                return Lines(self._say_and_stop)
         raise RefusedError(
             "this operation is not available on an untrusted node",
             why="it has no cluster state and supports only `freecloud status` and `freecloud down`",

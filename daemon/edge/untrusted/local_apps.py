@@ -18,7 +18,6 @@ from daemon.cluster.shutdown import SHUTDOWN_S, ShutdownReason
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.serving_limits import for_archives, for_replicas
-from daemon.documents.status import AppCounts
 from daemon.edge.untrusted.held_orders import HeldOrders
 from daemon.edge.untrusted.orders import FETCH_BUNDLE, OFFER_ORDERS, Orders
 from daemon.edge.untrusted.own_report import OwnReport
@@ -55,6 +54,7 @@ if TYPE_CHECKING:
     from consensus.ledger.features.packages import PackageLock
     from daemon.apps.packages.channel import Channel
     from daemon.apps.packages.environments import FindLock
+    from daemon.documents.status import AppCounts
     from daemon.edge.standalone.build_server import BuildServer
     from daemon.edge.standalone.reader import BucketReader
     from scheduler.builds.lock_source import LockSource

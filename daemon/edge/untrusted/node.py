@@ -28,7 +28,6 @@ from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import UntrustedListeners, trio_listener
 from daemon.config.mesh_limits import for_handshakes, for_links
-from daemon.documents.status import Addresses
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.hosted.hosting import Hosting, start_notice
 from daemon.edge.quota.meter import TrafficMeter
@@ -60,6 +59,7 @@ from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.untrusted_store import UntrustedStore
 
 if TYPE_CHECKING:
+    from daemon.documents.status import Addresses
     from daemon.edge.gateway.untrusted import UntrustedGateway
 
 NOTICE = "this node is untrusted: it stores only encrypted chunks of files, and runs only apps that allow it"

@@ -19,7 +19,6 @@ from consensus.ledger.features.hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
 from consensus.ledger.records import Member
 from daemon.cluster.membership import members_for_untrusted
-from daemon.documents.nodes import NodeState
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
 from mesh.link.hello import Hello
@@ -35,6 +34,7 @@ from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
+    from daemon.documents.nodes import NodeState
 
 
 ANSWER_S = 2.0

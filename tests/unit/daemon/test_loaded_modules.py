@@ -30,6 +30,10 @@ def test_a_fresh_node_has_nothing_to_read_apps_with() -> None:
     assert not loaded_by(AT_START) & {"yaml", "tarfile"}
 
 
+def test_a_fresh_node_has_not_loaded_cryptography() -> None:
+    assert "cryptography" not in loaded_by(AT_START)
+
+
 def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
     loaded = loaded_by(f"{AT_START}, {FOR_APPS}")
     assert not loaded & OF_NO_USE
@@ -79,9 +83,9 @@ def test_a_hosted_node_loads_no_raft_no_gossip_no_planner_no_starlette_and_no_ae
         "gossip.swim",
         "scheduler.planning.reconcile",
         "starlette",
-        "cryptography",
     }
     assert of_trusted <= loaded_by(AT_START)
     edge = "daemon.edge.hosted.startup, daemon.edge.untrusted.node, daemon.edge.gateway.untrusted"
     of_trusted |= {"daemon.edge.untrusted.bucket_tunnel", "query.attached.address"}  # only for some apps
+    of_trusted |= {"cryptography", "daemon.documents.status", "tomllib"}
     assert not of_trusted & loaded_by(f"daemon.__main__, daemon.startup.supervisor, {edge}")

@@ -478,7 +478,7 @@ async def test_a_folder_too_deep_for_a_socket_address_works(tmp_path: Path, runt
 
 
 async def test_a_shim_is_small(tmp_path: Path, runtime: ProcessRuntime) -> None:
-    """3.2 MB of its own; a forgotten import of json, socket, enum or pathlib would show here."""
+    """3.9 MB of its own; a forgotten import of json, socket, enum or pathlib would show here."""
     run = await runtime.start(launch_python(tmp_path, "import time; time.sleep(600)"), deadline=soon())
     rollup = Path(f"/proc/{run.facts.shim_pid}/smaps_rollup").read_text().splitlines()
     private_kb = next(int(line.split()[1]) for line in rollup if line.startswith("Private_Dirty:"))

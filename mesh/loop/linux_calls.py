@@ -90,7 +90,7 @@ def filter_argument(steps: bytearray) -> bytes:
 def _call(name: str, *arguments: int | bytes) -> int:
     """Call a function of the C library whose result fits an int. Numbers are passed as longs, so 0 is also NULL."""
     try:
-        function = _Function(_ctypes.dlsym(0, name))  # 0 is RTLD_DEFAULT
+        function = _Function(_ctypes.dlsym(_ctypes.dlopen(None), name))  # type: ignore[arg-type]  # the stubs omit None
     except OSError as error:
         raise OSError(errno.ENOSYS, f"the C library has no {name}") from error
     words = [_Long(each) if isinstance(each, int) else each for each in arguments]

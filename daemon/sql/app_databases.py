@@ -35,6 +35,8 @@ COUNT_TABLES = """
 SELECT count(*) FROM pg_catalog.pg_tables
 WHERE left(schemaname, 3) <> 'pg_' AND (schemaname = $1 OR tableowner = $1)"""
 
+LOGINS = "SELECT rolname FROM pg_catalog.pg_authid WHERE rolcanlogin AND rolpassword IS NOT NULL ORDER BY rolname"
+
 POSTGRES_SPELLINGS = ("postgresql", "pg", "pgsql", "psql")
 
 
@@ -103,6 +105,13 @@ class AppDatabases:
     async def count_tables(self, app: str, *, deadline: float, query: str = COUNT_TABLES) -> int:
         """Count the tables in the built-in engine that are in an app's schema or belong to its role, which is $1."""
         return int((await self._tell(query, deadline, (role_of(app),)))[0]["rows"][0][0] or 0)
+
+    async def other_logins(self, *, deadline: float) -> list[str]:
+        """List the roles that can log in with a password, except the mesh's superuser and the roles of apps."""
+        results = await self._tell(LOGINS, deadline)
+        apps = (name.removeprefix(DATABASE) for name in self._ledger.state.secrets if name.startswith(DATABASE))
+        generated = {OWNER, *map(role_of, apps)}
+        return [str(name) for part in results for (name,) in part["rows"] if name not in generated]
 
     async def drop_empty_schema(self, app: str, *, deadline: float) -> bool:
         """Drop an app's schema in the built-in engine if it exists and is empty. Return whether it was dropped."""

@@ -90,6 +90,24 @@ def test_what_a_user_or_a_token_set_up_ends_with_it_unless_it_is_kept(mesh: Clus
     assert statuses(node, own_link) == [403]
 
 
+def test_a_user_is_removed_only_once_the_sql_logins_are_kept_or_ended(mesh: Cluster, tmp_path: Path) -> None:
+    (node,) = mesh.start(1)
+    (source := tmp_path / "shop").mkdir()
+    (source / "app.yaml").write_text("name: shop\nkind: worker\ncommand: sleep 600\ndatabase: true\n")
+    run(node, "deploy", str(source))
+    add_user(node, "bob", scope="deploy")
+    add_user(node, "eve", scope="data")
+    add_user(node, "ada", scope="admin")
+    run(node, "db", "query", "CREATE ROLE hers LOGIN SUPERUSER PASSWORD 'a long password'; CREATE ROLE staff")
+
+    run(node, "users", "remove", "bob")
+    refused = node.run("users", "remove", "ada")
+    assert refused.status != 0 and "the SQL logins, whose makers are unknown (hers): `--keep logins`" in refused.err
+    run(node, "users", "remove", "eve", "--keep", "logins")
+    run(node, "db", "query", "ALTER ROLE hers NOLOGIN")
+    assert "removed ada" in run(node, "users", "remove", "ada")
+
+
 @pytest.mark.nightly
 def test_links_and_their_makers_are_in_a_backup(mesh: Cluster) -> None:
     (node,) = mesh.start(1)

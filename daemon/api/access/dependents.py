@@ -24,13 +24,14 @@ from daemon.documents.credentials import Dependent
 from daemon.files.s3.keys import KeyStore, StoredKey
 from daemon.web.auth import TOKEN_LABEL, USER_LABEL, granted, recorded_maker
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, DamagedError, MissingError, UnavailableError, UsageError
+from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UnavailableError, UsageError
 from storage.index.index_entries import HandOverShares
 from storage.index.index_rules import is_system_bucket
 from storage.objects.shares import ShareLinks
 
 ALL = "all"
 KEYS_NAMED_MAX = 3
+LOGINS_NAMED_MAX = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +108,8 @@ async def find(services: Services, label: str, *, is_removal: bool) -> list[Foun
         found += await _links(services, label)
     if account is not None:
         found += _users(services, account)
+        if "data" in granted((account.scope,)):
+            found += await _sql_logins(services)
         if "data" in granted((account.scope,)) and account.created_ms <= unlisted_before_ms(services):
             text = "all share links from before the upgrade, whose makers are unknown"
             found.append(Found("unlisted", text, partial(end_unlisted, services), None))
@@ -152,8 +155,7 @@ async def _links(services: Services, label: str) -> list[Found]:
             {link.key async for link, maker in ShareLinks(files).each(name, now_ms) if label in maker.split()}
         )
         if keys:
-            more = f" and {len(keys) - KEYS_NAMED_MAX} more" if len(keys) > KEYS_NAMED_MAX else ""
-            text = f"the share links to {', '.join(keys[:KEYS_NAMED_MAX])}{more} in bucket {name}"
+            text = f"the share links to {_first(keys, KEYS_NAMED_MAX)} in bucket {name}"
             found.append(Found(f"links:{name}", text, partial(hand_over, name, ""), partial(hand_over, name)))
     return found
 
@@ -175,6 +177,24 @@ def _follows(services: Services, label: str, account: Account | None) -> Iterato
         elif not follow.maker and account and "deploy" in granted((account.scope,)):
             command = f"freecloud git pause {app}"
             yield Found(f"follow:{app}", f"{text}, whose maker is unknown", None, partial(hand_over, app), command)
+
+
+async def _sql_logins(services: Services) -> list[Found]:
+    """List the SQL logins as one item. A user with `data` can change any of them, and none records a maker."""
+    command = "freecloud db query 'ALTER ROLE NAME NOLOGIN'"
+    try:
+        names = await services.app_databases.other_logins(deadline=change_deadline(services))
+    except FreecloudError as error:  # a database that is down must not make the user impossible to remove
+        return [Found("logins", f"the SQL logins, which cannot be listed ({error.what})", None, None, command)]
+    if not names:
+        return []
+    text = f"the SQL logins, whose makers are unknown ({_first(names, LOGINS_NAMED_MAX)})"
+    return [Found("logins", text, None, None, command)]
+
+
+def _first(names: list[str], limit: int) -> str:
+    more = f" and {len(names) - limit} more" if len(names) > limit else ""
+    return ", ".join(names[:limit]) + more
 
 
 def _users(services: Services, account: Account) -> Iterator[Found]:

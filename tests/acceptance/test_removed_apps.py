@@ -127,6 +127,23 @@ def test_keys_and_settings_return_with_the_data_also_from_a_backup_and_a_purge_d
     assert seen(node, "safe")["KEY"] != fresh["KEY"]
 
 
+def test_an_app_returns_without_the_settings_that_published_it(node, tmp_path):
+    source = write_app(tmp_path, "blog", "volumes: {data: data}\n")
+    run(node, "deploy", source)
+    run(node, "apps", "set", "blog", "public=true", "domains=[blog.example.com]", "env.MODE=live")
+
+    def stored_after_removal():
+        run(node, "apps", "remove", "blog")
+        deploy_again(node, "blog", source)
+        settings = node.client.get("/v1/apps/blog")["settings"]
+        return {each["key"]: each["value"] for each in settings if each["origin"] == "stored"}
+
+    assert stored_after_removal() == {"env.MODE": "live"}
+    assert "blog.example.com" not in run(node, "domains", "list").out
+    run(node, "apps", "set", "blog", "public=false")
+    assert stored_after_removal() == {"env.MODE": "live", "public": "false"}
+
+
 def test_a_terminal_asks_before_the_removal_the_reuse_and_the_purge(node, tmp_path):
     source = write_app(tmp_path, "diary", "volumes: {data: data}\n")
     run(node, "deploy", source)

@@ -75,10 +75,11 @@ def record_of_running(core: NodeCore, name: str) -> RemovedApp:
     state = core.ledger.state
     app = state.apps[name]
     release = state.releases[name, app.current]
-    if rules := settings_after_rollback(state, name, is_deploy=True):
-        manifest = decode_manifest(release.manifest)
-        stored = tuple(sorted({**dict(manifest.stored), **rules}.items()))
-        release = replace(release, manifest=encode_manifest(replace(manifest, stored=stored)))
+    manifest = decode_manifest(release.manifest)
+    stored = _without_publication(manifest) | settings_after_rollback(state, name, is_deploy=True)
+    if stored != dict(manifest.stored):
+        manifest = replace(manifest, stored=tuple(sorted(stored.items())))
+        release = replace(release, manifest=encode_manifest(manifest))
     try:
         secrets = AppSecrets(core.ledger, SealedSecrets(core.ledger, core.keys)).in_use(name)
     except DamagedError:  # only the removal can delete them, so they must not prevent it
@@ -90,6 +91,16 @@ def record_of_running(core: NodeCore, name: str) -> RemovedApp:
         nodes=tuple(sorted({each.node for each in state.assignments.values() if each.app == name})),
         secrets=secrets,
     )
+
+
+def _without_publication(manifest: Manifest) -> dict[str, str | None]:
+    """Return the stored settings, except those that would open the next app of this name to outside visitors."""
+    stored = dict(manifest.stored)
+    if manifest.public:
+        stored.pop("public", None)
+    if manifest.domains:
+        stored.pop("domains", None)
+    return stored
 
 
 def keyed_buckets(state: LedgerState, app: str) -> tuple[str, ...]:

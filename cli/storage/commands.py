@@ -179,6 +179,8 @@ def share(options: argparse.Namespace) -> int:
     else:
         output.line(answer["url"])
         output.note(f"anyone with this link can read {options.key} until {answer['expires_at']} or a node is removed")
+        if answer["url"].startswith(public.LOOPBACK_URLS):
+            output.note("the link works only on the node's machine, because the node's `--http` is on loopback")
         if answer.get("id"):
             output.note(f"to end it sooner, run `freecloud storage unshare {answer['id']}`")
     return 0

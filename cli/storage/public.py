@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 EXAMPLE = "freecloud storage public site --website --cache 1h"
 WITHHELD_SHOWN_MAX = 20
+LOOPBACK_URLS = ("http://127.", "http://localhost:", "http://[::1]:")
 NONE_PUBLIC = "no bucket is public; publish one with `freecloud storage public BUCKET`"
 
 
@@ -95,7 +96,7 @@ def _cache_s(text: str | None) -> int | None:
 
 
 def _show(bucket: PublicBucket) -> None:
-    output.note(f"bucket {bucket['name']} is public: anyone who knows a key can read that object")
+    output.note(f"bucket {bucket['name']} is public: anyone who knows an object's name can read it")
     shown = {
         "objects": f"{bucket['url']}KEY",
         "website": " ".join(bucket["website_urls"]),
@@ -103,6 +104,8 @@ def _show(bucket: PublicBucket) -> None:
         "cache": cache_text(bucket["cache_s"]),
     }
     output.fields({name: value for name, value in shown.items() if value})
+    if (bucket["url"] or "").startswith(LOOPBACK_URLS) and not bucket["cdn_urls"]:
+        output.note("these URLs work only on the node's machine, because the node's `--s3` is on loopback")
     for warning in bucket["warnings"]:
         output.warn(warning)
 

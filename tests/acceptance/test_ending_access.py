@@ -88,6 +88,8 @@ def test_what_a_user_or_a_token_set_up_ends_with_it_unless_it_is_kept(mesh: Clus
     assert [each["created_by"] for each in node.run("storage", "shares", "--json").json["shares"]] == ["owner"]
     run(node, "storage", "unshare", own_link)
     assert statuses(node, own_link) == [403]
+    assert "the link works only on the node's machine" in run(node, "storage", "share", "plans")
+    assert "these URLs work only on the node's machine" in run(node, "storage", "public", "files")
 
 
 def test_a_user_is_removed_only_once_the_sql_logins_are_kept_or_ended(mesh: Cluster, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 The daemon makes such a connection from an address of 127.67.0.0/16, which also survives the way through Caddy. Servers
 replace it by the same host in 198.18.0.0/16 (RFC 2544), which no app takes for a local client. Any process of the
-machine can use these sources, and only loses rights by it.
+machine can use these sources, but no other machine can.
 """
 
 from __future__ import annotations

@@ -54,6 +54,9 @@ SCREEN_BYTES_MAX = 2 << 20
 SCREEN_S = 3.0
 """How much of a response that has a `Screen` is held back, and for how long. The rest is checked as it passes."""
 
+FIRST_BYTES_S = 0.1
+"""How long the head of an ordinary response that has a `Screen` waits for the body's start. No body is held back."""
+
 CLOSE_S = 2.0
 
 WATCH_AFTER_S = 1.0
@@ -101,6 +104,9 @@ class Screen(Protocol):
 
     withholds: bool
     """Whether an objection keeps the response from the client. Otherwise it only keeps it out of shared caches."""
+
+    is_ordinary: bool
+    """Whether an objection is so unlikely that the body is passed on as it arrives."""
 
     def objection(self, data: bytes) -> str:
         """Check the next bytes of the body. Return why the response must not pass, or ""."""
@@ -389,7 +395,7 @@ class _RelayAttempt:
             try:
                 objection = await self._hold_body(held, screen)
             except UpstreamFailed as error:
-                if error.result is RelayStatus.BAD_RESPONSE and not held:
+                if error.result is RelayStatus.BAD_RESPONSE and not held and not screen.is_ordinary:
                     raise
                 objection, failure = "", error  # the client gets the status and the truncated body
             if objection and screen.withholds:
@@ -410,13 +416,16 @@ class _RelayAttempt:
 
     async def _hold_body(self, held: bytearray, screen: Screen) -> str:
         """Read the body into `held`, until its end, a limit or an objection. Return the objection, or ""."""
-        deadline, objection = trio.current_time() + SCREEN_S, screen.objection(b"")
+        deadline = trio.current_time() + (FIRST_BYTES_S if screen.is_ordinary else SCREEN_S)
+        objection = screen.objection(b"")
         while not objection and len(held) < SCREEN_BYTES_MAX and (data := self._next_body()) is not Signal.END:
             if isinstance(data, bytes):
                 held += data
                 objection = screen.objection(data)
-                if not screen.hold(len(held)) and not objection:
+                if not (screen.is_ordinary or screen.hold(len(held)) or objection):
                     objection = "cannot check the error page: too many large ones are being sent"
+            elif screen.is_ordinary and (held or self._is_sending):  # an uploading client may be waiting for the head
+                break
             elif (failure := await self._read(deadline)) is not None:
                 if failure.result is RelayStatus.TIMED_OUT:
                     break

@@ -12,6 +12,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.http.exchange import Handler
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
+from mesh.http.messages import RequestHead
 from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from mesh.names import NodeId
@@ -77,6 +78,7 @@ class IngressContext:
     uploads: Uploads
     demands: Demands
     holding: Callable[[], RequestQueues]  # loads it on first use
+    is_host_unknown: Callable[[RequestHead], bool]  # whether a foreign page may have sent it, by DNS rebinding
     is_public: bool = False  # the routes and names are those of public apps only
     routes: RouteTable = field(default_factory=RouteTable)
     names: PublicNames = field(default_factory=PublicNames)

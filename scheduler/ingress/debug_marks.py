@@ -1,7 +1,8 @@
 """Recognizes the debug pages of web frameworks in a response body, which may be compressed. No I/O.
 
 Every pattern starts with a literal, which keeps the search fast, and has markup or line breaks, so that a page which
-only mentions a framework or repeats the request's URL does not match.
+only mentions a framework or repeats the request's URL does not match. A pattern for JSON needs a name that only the
+framework uses, or a source file, because an API's own errors may have a `trace` too.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import zlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-OVERLAP_BYTES = 1024
+OVERLAP_BYTES = 4096
 """The end of one piece of a body is searched again with the next. No pattern matches more than this."""
 
 DECODED_BYTES = 128 * 1024
@@ -27,9 +28,15 @@ class Framework(NamedTuple):
     cure: str  # how to turn its debug pages off
     marks: tuple[bytes, ...]
     status_min: int = 0
+    page_marks: tuple[tuple[bytes, bytes], ...] = ()
+    """The marks that count in a response of any status, each after a literal that all of its matches contain.
+
+    Every page for an outside visitor is searched for these literals, so they must be few.
+    """
 
 
 _DEBUG_FLAG = "remove `debug=True`"
+_LAST_PHP_ERROR = rb"</b>:  [^<]{1,3000}<b>[^<]{1,300}</b> on line <b>\d{1,9}</b><br />\n\Z"
 
 FRAMEWORKS = {
     "ruby": Framework(
@@ -51,13 +58,14 @@ FRAMEWORKS = {
             rb"<title>Page not found at /[^<]{0,900}</title>\s{1,9}<meta name=\"robots\"",
             rb"because you have <code>DEBUG\s{0,9}=\s{0,9}True</code>",
             rb"\nDjango Version: [^\n]{1,99}\nPython Executable: ",
-            rb'<div id="djDebug"',
         ),
+        page_marks=((b"ebug", rb'<div id="djDebug(?:Root)?"'),),
     ),
     "werkzeug": Framework(
         "Flask or Werkzeug",
         "remove `debug=True`, `--debug` and FLASK_DEBUG",
         (rb" // Werkzeug Debugger</title>", rb'<script src="\?__debugger__=yes&'),
+        page_marks=((b"ebug", rb'<div id="flDebug"'),),
     ),
     "starlette": Framework("FastAPI or Starlette", _DEBUG_FLAG, (rb"<title>Starlette Debugger</title>",)),
     "php": Framework(
@@ -65,12 +73,29 @@ FRAMEWORKS = {
         "set APP_DEBUG=false, and in Symfony APP_ENV=prod",
         (
             rb'<div class="(?:exception-summary [\w-]{0,40}">\s{1,20}<div class="exception-metadata|Whoops container)"',
-            rb'<div id="sfwdt',
             rb"<!-- Hide dumps asap -->",
             rb"window\.ignite\(window\.data\)",
-            rb"new PhpDebugBar\.DebugBar\(",
             rb"data:image/svg\+xml,%3Csvg viewBox='0 -\.11376601 49\.74245785",  # the icon of Laravel's own page
-            rb'"trace": ?\[\s{0,20}\{\s{0,20}"(?:file|function|namespace)":',
+            rb'"trace": ?\[\s{0,20}\{[^\]]{0,900}"file": ?"[^"]{0,300}\.php"',
+        ),
+        page_marks=(
+            (b'<div id="sfwdt', rb'<div id="sfwdt'),
+            (b"ebug", rb"<script[^<>]{0,200}>\n[^<]{0,900}new PhpDebugBar\.DebugBar\("),
+        ),
+    ),
+    "plain-php": Framework(
+        "PHP",
+        "set display_errors=Off in php.ini, and remove calls of phpinfo()",
+        (),
+        # A forum may let a quotation keep its <b> and <br>. It then ends each line with a tag, and its page goes on.
+        page_marks=(
+            (b"Fatal error", rb"<b>Fatal error</b>:(?:[^<]|</?b>(?!Fatal)){0,3000}Stack trace:\s{1,9}#0 "),
+            (b"Fatal error", rb"<b>Fatal error</b>:  Uncaught [^<]{3000}"),
+            (b"Fatal error", rb"<b>Fatal error" + _LAST_PHP_ERROR),
+            (b"<b>Parse error", rb"<b>Parse error" + _LAST_PHP_ERROR),
+            (b"Fatal error", rb"\nFatal error: Uncaught (?s:.){0,3000}\n  thrown in [^\n]{1,300} on line \d{1,9}\n\Z"),
+            (b"ebug", rb"\n<font size='1'><table class='xdebug-error "),
+            (b"phpinfo()</title>", rb'phpinfo\(\)</title><meta name="ROBOTS" content="NOINDEX,NOFOLLOW,NOARCHIVE"'),
         ),
     ),
     "node": Framework(
@@ -79,7 +104,7 @@ FRAMEWORKS = {
         (
             rb"<br> &nbsp; &nbsp;at ",
             rb'<ul id="stacktrace"><li>',
-            rb'"buildId":"development"',
+            rb'"buildId":"development","(?:assetPrefix|runtimeConfig|nextExport|autoExport|isFallback)"',
             rb"""ErrorOverlay \} (?:from |= await import\()["'][^"']{0,99}/@vite/client""",
         ),
     ),
@@ -94,7 +119,7 @@ FRAMEWORKS = {
             rb"<div class=\"?tracerite",  # Sanic
             rb"\nTraceback of [\w.-]{1,200} \(most recent call last\):\n",  # Sanic
             rb'/tornado/web\.py", line \d{1,9}, in _execute\n',
-            rb'"frames": ?\[\{"file":',  # Sanic
+            rb'"frames": ?\[\{(?:[^\]]{0,900}\{)?"file": ?"[^"]{0,300}\.py", ?"line":',  # Sanic
         ),
     ),
     "dotnet": Framework(
@@ -107,7 +132,11 @@ FRAMEWORKS = {
         "set MIX_ENV=prod",
         (rb'<header class="exception-info">\s{1,20}<h5 class="struct">', rb"\n\n## Connection details\n\n### Params\n"),
     ),
-    "mojolicious": Framework("Mojolicious", "set MOJO_MODE=production", (rb" \(development mode\)</title>",)),
+    "mojolicious": Framework(
+        "Mojolicious",
+        "set MOJO_MODE=production",
+        (rb"<title>(?i:Server Error|Page Not Found) \(development mode\)</title>",),
+    ),
     # A client error may quote a stack trace on purpose, such as that of a program which the visitor submitted.
     "trace": Framework(
         "a stack trace",
@@ -127,6 +156,18 @@ FRAMEWORKS = {
 """By the key under which nodes tell each other of a page. The first match counts."""
 
 _PATTERNS = tuple((key, each.status_min, re.compile(mark)) for key, each in FRAMEWORKS.items() for mark in each.marks)
+_PAGE_PATTERNS = tuple(
+    (key, literal, re.compile(mark)) for key, each in FRAMEWORKS.items() for literal, mark in each.page_marks
+)
+_LITERALS = frozenset(literal for _, literal, _ in _PAGE_PATTERNS)
+
+
+def _find_page_mark(text: bytes) -> str:
+    """Return the key of the framework whose page mark is in the text, or ""."""
+    present = [literal for literal in _LITERALS if text.rfind(literal) >= 0]  # rfind is faster than `in` here
+    if not present:
+        return ""
+    return next((key for key, literal, mark in _PAGE_PATTERNS if literal in present and mark.search(text)), "")
 
 
 class Unreadable(Exception):
@@ -138,13 +179,15 @@ class BodySearch:
 
     Args:
         encodings: The tokens of its Content-Encoding.
+        is_ordinary: Look only for the marks that count in any page.
 
     Raises:
         Unreadable: The encoding is unknown.
     """
 
-    def __init__(self, status: int, encodings: list[bytes]) -> None:
+    def __init__(self, status: int, encodings: list[bytes], *, is_ordinary: bool = False) -> None:
         self._status = status
+        self._is_ordinary = is_ordinary
         self._tail = b""
         self._found = ""
         self._decoded_bytes = 0
@@ -168,9 +211,15 @@ class BodySearch:
         if not self._found:
             window = self._tail + text
             self._tail = window[-OVERLAP_BYTES:]
-            matches = (key for key, status_min, mark in _PATTERNS if self._status >= status_min and mark.search(window))
-            self._found = next(matches, "")
+            self._found = _find_page_mark(window) or self._find_error_mark(window)
         return len(text)
+
+    def _find_error_mark(self, text: bytes) -> str:
+        if self._is_ordinary:
+            return ""
+        return next(
+            (key for key, status_min, mark in _PATTERNS if self._status >= status_min and mark.search(text)), ""
+        )
 
 
 _NOT_COMPRESSED = (b"identity", b"none", b"utf-8", b"utf8")

@@ -1,7 +1,8 @@
 """Keeps apps' debug pages and debuggers from outside visitors, because they show code, settings and passwords. No I/O.
 
-Only error responses are searched, and the response at the path of Werkzeug's console, which many apps use for a page of
-their own. Requests that only a debugger answers never reach the app.
+Error responses are held back and searched for all marks, as is the response at the path of Werkzeug's console, which
+many apps use for a page of their own. Ordinary pages are searched as they pass, for debug toolbars and PHP's errors.
+Requests that only a debugger answers never reach the app.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Container, Iterable
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from mesh.http.messages import Headers, RequestHead, ResponseHead, tokens_of
+from mesh.http.messages import Framing, Headers, RequestHead, ResponseHead, tokens_of
 from scheduler.ingress.routes import Target
 
 if TYPE_CHECKING:
@@ -35,6 +36,8 @@ _DEBUGGER_QUERY = re.compile(rb"__debugger__|%(?:5[fF]|6[2457]|7[25])")
 """Werkzeug's parameter, or an escape of one of its letters."""
 
 _NO_TEXT = (b"image/", b"audio/", b"video/", b"font/", b"text/event-stream", b"application/grpc")
+_HTML = (b"text/html", b"application/xhtml")
+_VALIDATORS, _FILE_HEADERS = (b"etag", b"last-modified"), (b"accept-ranges", b"content-disposition")
 _DEBUG_HEADERS = (b"x-debug-exception", b"x-debug-exception-file")  # Symfony's, also in a response to HEAD
 _KEPT_HEADERS = (b"access-control-", b"allow", b"retry-after", b"strict-transport-security", b"www-authenticate")
 
@@ -49,6 +52,22 @@ def debugger_request(request: RequestHead, prefix: bytes) -> str:
     if (found := _PATHS.match(unquote_to_bytes(path) if 0x25 in path else path)) is None:  # 0x25 is "%"
         return ""
     return CONSOLE if found["console"] else TOOL
+
+
+def may_be_debug_page(head: ResponseHead, *, is_ordinary: bool) -> bool:
+    """Check whether a response needs a search. An ordinary one does if a program wrote it, as HTML or in PHP."""
+    kind = (head.header(b"content-type") or b"").lower()
+    if kind.startswith(_NO_TEXT):
+        return False
+    if not is_ordinary:
+        return True
+    if head.framing is Framing.NONE:
+        return False
+    if kind and not kind.startswith(_HTML) and not (head.header(b"x-powered-by") or b"").startswith(b"PHP"):
+        return False
+    names = {name for name, _ in head.headers}
+    is_file = not (names.isdisjoint(_VALIDATORS) or names.isdisjoint(_FILE_HEADERS))
+    return not is_file
 
 
 class DebugPages:
@@ -91,18 +110,16 @@ def _advice(key: str) -> str:
 class DebugScreen:
     """Searches one response for a debug page; see `mesh.http.relay.Screen`."""
 
-    def __init__(self, pages: DebugPages, head: ResponseHead, *, withholds: bool) -> None:
+    def __init__(self, pages: DebugPages, head: ResponseHead, *, withholds: bool, is_ordinary: bool) -> None:
         self._pages = pages
         self._head = head
         self._search: BodySearch | None = None
         self._held_bytes = 0
+        self._is_unreadable = False
         self.withholds = withholds
+        self.is_ordinary = is_ordinary
         self.framework = ""
         """The key in `FRAMEWORKS`, once the response is known to be a debug page."""
-
-    @staticmethod
-    def applies_to(head: ResponseHead) -> bool:
-        return not (head.header(b"content-type") or b"").lower().startswith(_NO_TEXT)
 
     def objection(self, data: bytes) -> str:
         from scheduler.ingress.debug_marks import BodySearch, Unreadable
@@ -110,12 +127,16 @@ class DebugScreen:
         head = self._head
         if any(name in _DEBUG_HEADERS for name, _ in head.headers):
             self.framework = "php"
-        elif data:
+        elif data and not self._is_unreadable:
             try:
-                self._search = self._search or BodySearch(head.status, tokens_of(head.headers, b"content-encoding"))
+                if self._search is None:
+                    encodings = tokens_of(head.headers, b"content-encoding")
+                    self._search = BodySearch(head.status, encodings, is_ordinary=self.is_ordinary)
                 self.framework = self._search.feed(data)
             except Unreadable as error:
-                return f"cannot check the error page: {error}"
+                if not self.is_ordinary:
+                    return f"cannot check the error page: {error}"
+                self._is_unreadable = True  # a working page must not fail because of its encoding
         return _advice(self.framework) if self.framework else ""
 
     def hold(self, size_bytes: int) -> bool:

@@ -295,9 +295,7 @@ class FastPathRequest:
 
     def _may_pass(self, head: ResponseHead, body: bytes) -> bool:
         """Check that a response is no debug page, which the task handles."""
-        if head.status < 400:
-            return True
-        screen = debug_screen(self.context, self.request, self._endpoints, head)
+        screen = debug_screen(self.context, self.request, self._endpoints, head, is_ordinary=head.status < 400)
         return screen is None or not screen.objection(body)
 
     def _pass_on(self, stream: ReplicaStream | MuxStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:

@@ -9,11 +9,13 @@ import random
 import ssl
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 import trio
 
+from mesh.http.app_visitors import source_address, visitor_address
 from mesh.http.exchange import Exchange, Handler
 from mesh.http.head import LENGTH_MAX
 from mesh.http.health import HEALTH_TARGET, answer_health
@@ -30,7 +32,7 @@ from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames, is_for_own_domain, is_known_host, names_of_apps
 from scheduler.ingress.request_log import End, IngressStatistics, RequestLog, RequestRecord
-from scheduler.ingress.routes import PATH_PREFIX, AppRoute, RouteTable, Target
+from scheduler.ingress.routes import PATH_PREFIX, AppMatch, AppRoute, HostRedirect, RouteTable, Target
 from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
@@ -81,9 +83,9 @@ class Ingress:
         self._holding: RequestQueues | None = None
         self._tasks: trio.Nursery | None = None
         shared = (config, self.pool, self.balancer, self.budget, self.hedging, self.uploads, self.demands, self._hold)
-        self._all = IngressContext(*shared, names=PublicNames(suffixes=config.suffixes))
+        self._all = IngressContext(*shared, self._is_host_unknown, names=PublicNames(suffixes=config.suffixes))
         self._public = IngressContext(
-            *shared, is_public=True, not_retried=self._all.not_retried, guesses=self._all.guesses
+            *shared, self._is_host_unknown, is_public=True, not_retried=self._all.not_retried, guesses=self._all.guesses
         )
         self.debug_pages = self._public.debug_pages = self._all.debug_pages
         self.context = self._all if gateway is None else self._public
@@ -156,8 +158,25 @@ class Ingress:
         if self._gets_all(request, endpoints):
             return self._public if self._is_host_unknown(request) else self._all
         # A request for a domain matches that same domain in the full table, so it can reach no other app.
-        is_own_domain = is_for_own_domain(self._all.names, request, self._all.routes.apps)
+        names = self._all.names
+        opens = partial(self._opens_to_app, endpoints) if endpoints.is_app else names.opens_app
+        is_own_domain = is_for_own_domain(names, request, self._all.routes.apps, opens)
         return self._all if is_own_domain and not self._is_gateway else self._public
+
+    def _opens_to_app(self, endpoints: Endpoints, domain: str) -> bool:
+        """Check whether an app of the mesh may use a domain. With `public: false`, only the domain's own app may."""
+        names, routes = self._all.names, self._all.routes
+        found = names.destination_of(domain)
+        if not isinstance(found, AppMatch):
+            return isinstance(found, HostRedirect)
+        if domain not in names.own_domains:
+            return False
+        if domain not in names.private_domains:
+            return True
+        assert endpoints.client is not None
+        address = endpoints.client[0]  # a hash of the app's name, so two apps may share it
+        callers = {app for app in (*routes.apps, *routes.endpoints) if visitor_address(source_address(app)) == address}
+        return callers == {found.app}
 
     def _gets_all(self, request: RequestHead, endpoints: Endpoints) -> bool:
         """Check whether the visitor may reach private apps."""

@@ -33,10 +33,14 @@ class PublicNames:
     own_domains: Container[str] = ()  # the domains that were given to an app, and do not come from a suffix
     rules: HostRules | None = None  # for the domains that are not in `hosts`
     inside_domains: Container[str] = ()  # those of `own_domains` that do not open their app to outside visitors
+    private_domains: Container[str] = ()  # those of `inside_domains` whose app says `public: false`
     members: frozenset[str] = frozenset()  # the names of the mesh's nodes, and the hosts of their addresses
 
     def opens_app(self, domain: str) -> bool:
         return domain in self.own_domains and domain not in self.inside_domains
+
+    def destination_of(self, domain: str) -> Destination | None:
+        return self.hosts.get(domain) or (self.rules.entries.get(domain) if self.rules else None)
 
 
 def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:
@@ -62,10 +66,15 @@ def _is_shown(name: str, destination: Destination, apps: Container[str]) -> bool
     return not (isinstance(destination, HostRedirect) and is_home_name(name))
 
 
-def is_for_own_domain(names: PublicNames, request: RequestHead, apps: Container[str]) -> bool:
+def is_for_own_domain(
+    names: PublicNames, request: RequestHead, apps: Container[str], opens: Callable[[str], bool]
+) -> bool:
     """Check whether a request is for a domain that opens one of these apps, or for an unused path on its host.
 
     Among the public names, the host of such a path could be unknown, and would then serve `/apps/NAME/`.
+
+    Args:
+        opens: Returns whether the visitor may use a domain, which may also be a redirect.
     """
     name = host_name(request.host)
     found: Destination | None = names.hosts.get(name)
@@ -73,9 +82,10 @@ def is_for_own_domain(names: PublicNames, request: RequestHead, apps: Container[
         if (domain := names.rules.domain_at(name, request.path)) is None:
             return False
         if not domain:
-            return any(map(names.opens_app, names.rules.domains_of(name)))
+            return any(map(opens, names.rules.domains_of(name)))
         name, found = domain, names.rules.entries[domain]
-    return isinstance(found, AppMatch) and found.app in apps and names.opens_app(name)
+    is_served = found.app in apps if isinstance(found, AppMatch) else isinstance(found, HostRedirect)
+    return is_served and opens(name)
 
 
 def is_known_host(names: PublicNames, own_names: frozenset[str], sent: bytes) -> bool:

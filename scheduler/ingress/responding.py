@@ -18,7 +18,7 @@ from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
 from scheduler.ingress.context import IngressConfig, IngressContext
-from scheduler.ingress.debug_pages import CONSOLE, TOOL, DebugScreen, debugger_request
+from scheduler.ingress.debug_pages import CONSOLE, TOOL, DebugScreen, debugger_request, may_be_debug_page
 from scheduler.ingress.guards import GUESSES_MAX, RouteGuard, offered_digest
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https, redirect_location
 from scheduler.ingress.request_log import End
@@ -50,21 +50,31 @@ def body_bytes_max(config: IngressConfig, http: Http | None) -> int:
     return http.body_bytes_max or (BODY_BYTES if is_raised else of_node)
 
 
+def may_debug(context: IngressContext, request: RequestHead, endpoints: Endpoints) -> bool:
+    """Check whether a visitor gets debug pages and debuggers. Its address and the Host decide, whatever `expose` is."""
+    return INSIDE_ONLY.allows(request, endpoints, context.config.allow_inside) and not context.is_host_unknown(request)
+
+
 def debug_screen(
-    context: IngressContext, request: RequestHead, endpoints: Endpoints, head: ResponseHead
+    context: IngressContext, request: RequestHead, endpoints: Endpoints, head: ResponseHead, *, is_ordinary: bool
 ) -> DebugScreen | None:
     """Return the check for a response that may be a debug page, unless it goes straight to an inside visitor.
 
-    The visitor's address decides, whatever `expose` is. A proxy could cache an inside visitor's page for others.
+    A proxy could cache an inside visitor's page for others.
     """
-    is_inside = INSIDE_ONLY.allows(request, endpoints, context.config.allow_inside)
-    if (is_inside and not endpoints.is_proxy) or not DebugScreen.applies_to(head):
+    if not may_be_debug_page(head, is_ordinary=is_ordinary):
         return None
-    return DebugScreen(context.debug_pages, head, withholds=not is_inside)
+    is_inside = may_debug(context, request, endpoints)
+    if is_inside and not endpoints.is_proxy:
+        return None
+    return DebugScreen(context.debug_pages, head, withholds=not is_inside, is_ordinary=is_ordinary)
 
 
 class IngressResponder:
     """Writes the ingress's own responses to one request, such as errors. The subclass `ProxyRequest` adds proxying."""
+
+    is_host_unknown = False
+    """Whether the visitor gets only public apps because of the request's Host."""
 
     def __init__(self, context: IngressContext, exchange: Exchange) -> None:
         self._context = context
@@ -85,21 +95,22 @@ class IngressResponder:
         request, endpoints = self._request, self._exchange.endpoints
         kind = debugger_request(request, asked.prefix)
         self._may_be_console = kind == CONSOLE
-        if kind != TOOL or INSIDE_ONLY.allows(request, endpoints, self._context.config.allow_inside):
+        if kind != TOOL or may_debug(self._context, request, endpoints):
             return False
         self._detail = "only inside visitors may use a debugger"
         await self._answer_plainly(End.DENIED, 404, ())
         return True
 
     def _screen_for(self, head: ResponseHead) -> DebugScreen | None:
-        if head.status < 400 and not self._may_be_console:
-            return None
-        self._screen = debug_screen(self._context, self._request, self._exchange.endpoints, head)
+        endpoints, is_ordinary = self._exchange.endpoints, head.status < 400 and not self._may_be_console
+        self._screen = debug_screen(self._context, self._request, endpoints, head, is_ordinary=is_ordinary)
         return self._screen
 
     async def _answer_plainly(self, end: End, status: int, kept: Headers) -> None:
         title = next((each.phrase for each in HTTPStatus if each == status), "Error")
         hint = "only inside visitors get the details"
+        if self.is_host_unknown:
+            hint += ", at the node's IP address or a name in its --ingress-names"
         extra = [*kept, (b"cache-control", b"no-store")]
         await self._answer(end, status, title, "ingress.withheld", hint=hint, extra=extra)
 
@@ -165,7 +176,9 @@ class IngressResponder:
                 self._status, self.end = outcome.status, End.BROKEN
             case RelayStatus.WITHHELD:
                 assert self._screen is not None
-                status = outcome.status if outcome.status >= 400 else 404
+                status = outcome.status
+                if status < 400:
+                    status = 404 if self._may_be_console else 500
                 await self._answer_plainly(End.WITHHELD, status, self._screen.kept_headers())
             case RelayStatus.TIMED_OUT:
                 place = (self._http or Http()).settings_file

@@ -48,9 +48,6 @@ RESTART_POLL_S = 0.25
 class ProxyRequest(IngressResponder):
     """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
 
-    is_host_unknown = False
-    """Whether the visitor gets only public apps because of the request's Host."""
-
     def __init__(self, context: IngressContext, exchange: Exchange, taken: FastPathRequest | None) -> None:
         super().__init__(context, exchange)
         self._taken = taken

@@ -53,12 +53,16 @@ def test_an_app_is_an_outside_visitor_of_its_node(tmp_path: Path, front: tuple[s
         deploy_shop(ca, node, publish=18081)
         deploy_app(node, "open", public=True, publish=18082)
         deploy_app(node, "guarded", public=True, http={"allow": ["inside"]})
+        deploy_app(node, "login", domains=["login.lan"])
+        deploy_app(node, "vault", domains=["vault.lan"])
+        assert node.run("apps", "set", "vault", "public=false").status == 0
         if front:
             wait_for_front(node)
 
         hosts = ("open.localhost", "shop.localhost", "guarded.localhost")
         assert visit(node, *((ca.http_port, host, False) for host in hosts)) == ["198.18.", 404, 403]
         assert visit(node, *((ca.https_port, host, True) for host in (SHOP, *hosts))) == ["198.18."] * 2 + [404, 403]
+        assert visit(node, *((ca.http_port, host, False) for host in ("login.lan", "vault.lan"))) == ["198.18.", 404]
         api = int(node.addresses["http"].rpartition(":")[2])
         assert visit(node, *((port, "any", False) for port in (18082, 18081, api))) == ["", "refused", "refused"]
         assert [node.get(app)[0] for app in ("shop", "guarded")] == [200, 200]

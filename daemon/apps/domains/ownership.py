@@ -67,10 +67,15 @@ def states_private(state: LedgerState, name: str) -> bool:
 def inside_domains(state: LedgerState, owners: Mapping[str, str]) -> frozenset[str]:
     """Return those of these names at which outside visitors do not get the app, although it is the app's own."""
     not_public = {app for app in set(owners.values()) if app in state.apps and not is_public(state, app)}
+    at_home = {name for name, app in owners.items() if app in not_public and is_home_name(name)}
+    return private_domains(state, owners) | at_home
+
+
+def private_domains(state: LedgerState, owners: Mapping[str, str]) -> frozenset[str]:
+    """Return those of these names whose app says `public: false`, which closes them to other apps too."""
+    not_public = {app for app in set(owners.values()) if app in state.apps and not is_public(state, app)}
     private = {app for app in not_public if states_private(state, app)}
-    return frozenset(
-        name for name, app in owners.items() if app in private or (app in not_public and is_home_name(name))
-    )
+    return frozenset(name for name, app in owners.items() if app in private)
 
 
 def custom_domains(state: LedgerState) -> dict[str, str]:

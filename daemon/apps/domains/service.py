@@ -25,6 +25,7 @@ from daemon.apps.domains.ownership import (
     listed_domains,
     member_names,
     node_records,
+    private_domains,
     public_names,
     reconcile_records,
     reserved_domains,
@@ -100,6 +101,7 @@ class Domains:
         self._names: Mapping[str, str] = {}
         self._own_domains: frozenset[str] = frozenset()
         self._inside_domains: frozenset[str] = frozenset()
+        self._private_domains: frozenset[str] = frozenset()
         self._names_at = -1
         self._catching_up = 0
         self._claims = PendingClaims()
@@ -172,6 +174,7 @@ class Domains:
             self._names, self._names_at = public_names(state), state.change_count
             owners = custom_domains(state)
             self._own_domains, self._inside_domains = frozenset(owners), inside_domains(state, owners)
+            self._private_domains = private_domains(state, owners)
         return self._names
 
     def _public_hosts(self) -> set[str]:
@@ -205,7 +208,8 @@ class Domains:
         self.certificates.served = {*served, *map(wildcard_of, served)}
         secure_host = own_host if certificate_for(own_host, issued) else ""
         routed = PublicNames(hosts, suffixes, https_port, self._answer_challenge, secure_host, self._own_domains, rules)
-        self._publish(replace(routed, inside_domains=self._inside_domains, members=member_names(state)))
+        routed = replace(routed, inside_domains=self._inside_domains, private_domains=self._private_domains)
+        self._publish(replace(routed, members=member_names(state)))
         return self._facts(issued)
 
     def _facts(self, issued: Mapping[str, Issued]) -> dict[tuple[str, str, object], tuple[str, str]]:

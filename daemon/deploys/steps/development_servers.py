@@ -1,4 +1,4 @@
-"""Recognizes development servers and debug toolbars. The ingress cannot withhold their pages, which are no errors."""
+"""Recognizes development servers, whose pages the ingress passes on, and debug toolbars, whose pages it withholds."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _BUILD = "build the app, and start what the build writes"
 _MARKS = (
     (
         rb'\bid="(?:djDebug|sfwdt\w+)"|\bnew PhpDebugBar\.DebugBar\(',
-        "a debug toolbar, which may show visitors the app's settings",
+        "a debug toolbar, so outside visitors get an error in place of its pages",
         "set DEBUG to False in Django, APP_ENV=prod in Symfony, or APP_DEBUG=false in Laravel",
     ),
     (

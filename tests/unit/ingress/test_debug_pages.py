@@ -1,6 +1,7 @@
 """Outside visitors get a plain error in place of a debug page, and inside visitors get the page."""
 
 import gzip
+import html
 import subprocess
 import sys
 import zlib
@@ -29,6 +30,9 @@ from tests.unit.ingress.test_gateway import ADMIN, SHOP, Answer, ask, routes, so
 
 HOST = "shop.localhost"
 PAGE = b"<p>hunter2</p><title>Starlette Debugger</title>"
+PHP_TRACE = "Uncaught PDOException: no in /app/a.php:3\nStack trace:\n#0 /app/a.php(3): PDO->__construct('hunter2')\n"
+PHP_ERROR = f"<br />\n<b>Fatal error</b>:  {PHP_TRACE}  thrown in <b>/app/a.php</b> on line <b>3</b><br />\n"
+TOOLBAR = b'<h1>Shop</h1><div id="djDebug" class="djdt-hidden">hunter2</div></body>'
 HTML = [(b"content-type", b"text/html")]
 COMPRESSORS = {
     "identity": bytes,
@@ -107,6 +111,14 @@ async def test_the_pages_of_real_frameworks_are_for_inside_visitors(frameworks_p
         ("ruby", '{"status":404,"exception":"#<X>","traces":{"Application Trace":[]}}'),
         ("php", '<div class="exception-summary ">\n    <div class="exception-metadata">'),
         ("php", '{\n    "line": 9,\n    "trace": [\n        {\n            "file": "/app/x.php",'),
+        ("php", '"trace":[{"namespace":"","class":"","function":"","file":"\\/app\\/x.php","line":3,"args":[]}'),
+        ("python", '"frames":[{"file":"handle_request","line":97,"src":""},{"file":"/app/server.py","line":7,'),
+        ("node", '"query":{},"buildId":"development","isFallback":false,"err":{'),
+        ("mojolicious", "<title>Server Error (development mode)</title>"),
+        ("", '{"trace":[{"function":"total","file":"sheet.xlsx"}],"upload":{"file":"a.php"}}'),
+        ("", '{"frames":[{"file":"1.png","line":2}]}'),
+        ("", '{"error":"no such order","buildId":"development"}'),
+        ("", "<title>Shop (development mode)</title>"),
         ("php", "<script>\n    window.ignite(window.data);"),
         ("node", "<pre>Error: no<br> &nbsp; &nbsp;at /app/server.js:4:9<br>"),
         ("trace", '{"detail":"Traceback (most recent call last):\\n  File \\"a.py\\", line 1"}'),
@@ -232,3 +244,105 @@ async def test_requests_for_a_debugger_never_reach_the_app():
             assert field.ingress.requests()[-1].tries == (path not in tools)
             assert (await visit(field, path, HOST, x_forwarded_for=INSIDE)).body == b"ok"
         assert not field.ingress.debug_pages.conditions()
+
+
+async def test_a_foreign_page_gets_no_debug_page_through_an_inside_browser(taken):  # noqa: F811
+    options = {"own_names": frozenset(("pi",)), "trusted_proxies": ()}
+    async with shop_that_sends(500, HTML, PAGE, **options) as field, ClientConnection(await field.connect()) as client:
+        for host in ("pi", "evil.example.net") * 2:
+            await trio.testing.wait_all_tasks_blocked()
+            answer = await ask(client, "/apps/shop/", host)
+            assert (answer.body == PAGE, b"--ingress-names" in answer.body) == (host == "pi", host != "pi")
+            await ask(client, "/apps/shop/?__debugger__=yes", host)
+            assert field.ingress.requests()[-1].tries == (host == "pi")
+    assert taken
+
+
+@pytest.mark.parametrize(
+    ("framework", "body"),
+    [
+        ("plain-php", f"<h1>Shop</h1>{PHP_ERROR}<p>Sorry</p>"),
+        ("plain-php", f"<h1>Shop</h1>\nFatal error: {PHP_TRACE}  thrown in /app/a.php on line 3\n"),
+        ("plain-php", '<br />\n<b>Parse error</b>:  unexpected "hunter2" in <b>/a.php</b> on line <b>1</b><br />\n'),
+        ("plain-php", "<br />\n<font size='1'><table class='xdebug-error xe-uncaught-exception' dir='ltr'"),
+        (
+            "plain-php",
+            '<title>PHP 8.5.9 - phpinfo()</title><meta name="ROBOTS" content="NOINDEX,NOFOLLOW,NOARCHIVE" />',
+        ),
+        ("django", TOOLBAR.decode()),
+        ("werkzeug", '<div id="flDebug" style="display:none;">'),
+        ("php", '<div id="sfwdt4f2a1c" class="sf-toolbar'),
+        ("php", '<script type="text/javascript">\nvar phpdebugbar = new PhpDebugBar.DebugBar();'),
+    ],
+)
+def test_some_marks_count_in_an_ordinary_page_but_not_in_a_quotation(framework, body):
+    data = body.encode()
+    for split in range(len(data)):
+        search = BodySearch(200, [], is_ordinary=True)
+        assert (search.feed(data[:split]) or search.feed(data[split:])) == framework
+    quoted = f"<pre>{html.escape(body, quote=False)}</pre>"
+    assert BodySearch(200, [], is_ordinary=True).feed(quoted.encode()) == ""
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "<p>" + PHP_ERROR.replace("<br />", "").replace("\n", "<br />\n") + "</p>",  # a comment that may have <b>
+        "<br />\n<b>Deprecated</b>:  no in <b>/app/a.php</b> on line <b>3</b><br />\n",
+        PAGE.decode(),
+    ],
+)
+def test_other_ordinary_pages_pass(body):
+    assert BodySearch(200, [], is_ordinary=True).feed(body.encode()) == ""
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+@pytest.mark.parametrize(
+    ("headers", "page", "is_withheld"),
+    [
+        (HTML, TOOLBAR, True),
+        ([(b"content-type", b"application/json"), (b"x-powered-by", b"PHP/8.5.9")], PHP_ERROR.encode(), True),
+        ([(b"content-type", b"text/plain")], PHP_ERROR.encode(), False),
+        ([*HTML, (b"etag", b'"1"'), (b"accept-ranges", b"bytes")], TOOLBAR, False),
+        (HTML, b"<h1>Debugging a Fatal error</h1>", False),
+    ],
+)
+async def test_a_debug_page_with_status_200_is_withheld(headers, page, is_withheld, encoding, taken):  # noqa: F811
+    headers, body = [*headers, (b"content-encoding", encoding.encode())], COMPRESSORS[encoding](page)
+    async with shop_that_sends(200, headers, body) as field, ClientConnection(await field.connect()) as connection:
+        for visitor in (OUTSIDE, INSIDE, OUTSIDE):
+            await trio.testing.wait_all_tasks_blocked()
+            answer = await ask(connection, "/", HOST, x_forwarded_for=visitor)
+            if is_withheld and visitor == OUTSIDE:
+                assert answer.status == 500 and is_plain(answer)
+            else:
+                assert (answer.status, answer.body) == (200, body)
+        assert taken and bool(field.ingress.debug_pages.conditions()) == is_withheld
+
+
+@pytest.mark.parametrize("encoding", [b"identity", b"compress", b"gzip"])
+async def test_an_ordinary_page_needs_no_shared_room_and_no_known_encoding(monkeypatch, encoding):
+    monkeypatch.setattr(debug_pages, "SHARED_BYTES_MAX", 0)
+    async with shop_that_sends(200, [*HTML, (b"content-encoding", encoding)], body := b"\x11\xff" * 200_000) as field:
+        assert (await send(field, OUTSIDE)).body == body
+
+
+async def test_an_ordinary_page_is_not_held_and_is_cut_at_its_mark(monkeypatch):
+    monkeypatch.setattr(relay, "FIRST_BYTES_S", 1000)
+    started = trio.Event()
+
+    async def slow(stream):
+        await read_request(stream)
+        await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\n\r\nfirst")
+        await started.wait()
+        await stream.send_all(PHP_ERROR.encode())
+
+    async with node_of() as field, await field.connect() as stream:
+        await field.raw_replica(SHOP, slow)
+        await stream.send_all(b"GET / HTTP/1.1\r\nHost: shop.localhost\r\n\r\n")
+        received = b""
+        with trio.fail_after(1):
+            async for data in stream:
+                received += data
+                started.set()
+        assert received.endswith(b"first\r\n") and field.ingress.debug_pages.conditions()

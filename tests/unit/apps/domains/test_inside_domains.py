@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.records import Release
-from daemon.apps.domains.ownership import custom_domains, inside_domains
+from daemon.apps.domains.ownership import custom_domains, inside_domains, private_domains
 from scheduler.manifest.access import loosened
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -29,6 +29,7 @@ def test_only_a_public_domain_opens_an_app_that_says_nothing(line, expected):
     mesh = Mesh()
     mesh.deploy("wiki", DOMAINS + line)
     assert closed(mesh) == expected
+    assert private_domains(mesh.state, custom_domains(mesh.state)) == (expected if line == "public: false" else set())
 
 
 def test_the_private_release_stays_closed_until_it_is_replaced():

@@ -55,13 +55,6 @@ class Parser(argparse.ArgumentParser):
         stream.write(message)
         stream.flush()
 
-    def _match_arguments_partial(self, actions: Sequence[argparse.Action], arg_strings_pattern: str) -> list[int]:
-        """Values may follow a flag. Before Python 3.12.7 argparse takes their list for empty when it meets one."""
-        counts = super()._match_arguments_partial(actions, arg_strings_pattern)
-        while counts and not counts[-1] and arg_strings_pattern.startswith("O", sum(counts)):
-            counts.pop()
-        return counts
-
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
         """Record every occurrence of an argument, because argparse keeps only the last."""
         if isinstance(action, argparse._SubParsersAction):

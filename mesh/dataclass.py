@@ -36,9 +36,6 @@ def frozen[T](cls: type[T]) -> type[T]:
     cls.__doc__ = text or "a placeholder, so that `dataclasses` does not compute a signature for it"
     slotted: type[T] = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
     slotted.__doc__ = text
-    if "__weakref__" in vars(slotted):
-        # Early Python 3.11 releases leave this attribute (gh-102069), which keeps the original class alive.
-        delattr(slotted, "__weakref__")
     generate = _LazyMethod if _is_lazy else _generate_method
     functions = _SHARED | {name: generate(slotted, name) for name in ("__init__", "__eq__", "__hash__")}
     for name, function in functions.items():

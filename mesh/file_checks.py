@@ -1,6 +1,6 @@
 """Existence checks that raise when they cannot tell, for decisions that depend on stored state being absent.
 
-Since Python 3.14, `Path.exists` and `Path.is_dir` return False after any error, so a failing disk looks empty.
+`Path.exists` and `Path.is_dir` return False after any error, so a failing disk looks empty.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""TLS client contexts for outside HTTPS services, which accept the same certificates on every version of Python.
+"""TLS client contexts for outside HTTPS services, which accept the certificates that curl does.
 
-Python 3.13 made its default context enforce the profile of RFC 5280. That rejects many private authorities that
-browsers and curl accept, such as one made by `openssl req -x509`, which has no key usage extension. A service would
-then work from some nodes of a mesh and fail from others. Signatures, dates and host names are always verified.
+Python's default context enforces the profile of RFC 5280. That rejects many private authorities that
+browsers and curl accept, such as one made by `openssl req -x509`, which has no key usage extension.
+Signatures, dates and host names are always verified.
 """
 
 from __future__ import annotations
@@ -32,6 +32,6 @@ def system_context() -> ssl.SSLContext:
 
 
 def with_common_rules(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Drop the strict profile, and let a trusted intermediate certificate end a chain, as Python 3.13 and curl do."""
+    """Drop the strict profile, and let a trusted intermediate certificate end a chain, as curl does."""
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     return context

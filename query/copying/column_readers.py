@@ -58,8 +58,8 @@ def _read(texts: Sequence[str], column: Column, settings: Settings) -> Values:
 
 @lru_cache(64)
 def _repeated(pattern: str) -> re.Pattern[str]:
-    """Compile a pattern for texts that each end in NUL. `(?!)` is for Python before 3.11.5 (CPython issue 106052)."""
-    return re.compile(rf"(?:{pattern}\0|(?!))*+", re.ASCII)
+    """Compile a pattern for texts that each end in NUL."""
+    return re.compile(rf"(?:{pattern}\0)*+", re.ASCII)
 
 
 def _all_match(pattern: str, texts: Sequence[str]) -> bool:

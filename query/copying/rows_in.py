@@ -264,11 +264,11 @@ def _text_lines(_: CopyOptions) -> re.Pattern[bytes]:
 
 
 def _csv_lines(options: CopyOptions) -> re.Pattern[bytes]:
-    """Likewise; within quotes lines go on. `(?!)` is for Python before 3.11.5 (CPython issue 106052)."""
+    """Likewise; within quotes lines go on."""
     quote, escape = (re.escape(each.encode()) for each in (options.quote, options.escape))
     within = rb"[^%s%s]++|%s[\s\S]" % (quote, escape, escape) if quote != escape else rb"[^%s]++" % quote
     quoted = rb"%s(?:%s)*+%s" % (quote, within, quote)
-    return re.compile(rb"(?:[^%s\r\n]++|%s|(?!))*+" % (quote, quoted))
+    return re.compile(rb"(?:[^%s\r\n]++|%s)*+" % (quote, quoted))
 
 
 def _text_fields(options: CopyOptions) -> Callable[[bytes, str], Fields]:

@@ -52,7 +52,7 @@ _TOKEN = re.compile(
     | (?P<word>     [A-Za-z_\x80-\U0010ffff] [A-Za-z_\x80-\U0010ffff0-9$]*+ )
     | (?P<number>   (?: [0-9]++ (?: \.(?!\.) [0-9]*+ )? | \. [0-9]++ ) (?: [eE] [+-]? [0-9]++ )? )
     | (?P<mark>     :: | := | \.\. | [()\[\],;.:] )
-    | (?P<operator> (?> (?: (?! -- | /\* ) [-~!@\#^&|`?+*/%<>=] )+ ) )  # `)++` is wrong before Python 3.11.5
+    | (?P<operator> (?: (?! -- | /\* ) [-~!@\#^&|`?+*/%<>=] )++ )
     | (?P<dollar>   \$ (?: [A-Za-z_\x80-\U0010ffff] [A-Za-z_\x80-\U0010ffff0-9]*+ )? \$ )
     | \$ (?P<parameter> [0-9]++ )
     """,
@@ -62,9 +62,8 @@ _JUNK = re.compile(r"[eE][+-]|[A-Za-z_\x80-\U0010ffff]")
 _QUOTED = re.compile(r"((?:[^']++|'')*+)'")
 _ESCAPED = re.compile(r"((?:[^'\\]++|''|\\.)*+)'", re.DOTALL)
 _IDENTIFIER = re.compile(r'((?:[^"]++|"")*+)"')
-_CONTINUE = re.compile(r"(?:[ \t\f]++|--[^\n\r]*+)*+[\n\r](?:[ \t\n\r\f]++|--[^\n\r]*+[\n\r]|(?!))*+'")
-"""A string goes on with the next one if there is a new line between them. Without `(?!)`, Python before 3.11.5 goes on
-from the middle of a repetition that failed (CPython issue 106052)."""
+_CONTINUE = re.compile(r"(?:[ \t\f]++|--[^\n\r]*+)*+[\n\r](?:[ \t\n\r\f]++|--[^\n\r]*+[\n\r])*+'")
+"""A string goes on with the next one if there is a new line between them."""
 _LONG = re.compile(r'"[^"]{16,}+"|[\w$]{16,}+')
 """What may be too long for a name; a letter has four bytes at most."""
 

@@ -71,7 +71,7 @@ def decode(reader: json.JSONDecoder, text: str) -> Any:
 def _reason(text: str, error: json.JSONDecodeError) -> str:
     """PostgreSQL's words for where it went wrong."""
     rest = text[error.pos :].lstrip(" \t\n\r")
-    if error.msg.startswith("Illegal trailing comma"):  # since Python 3.13, which points at the comma
+    if error.msg.startswith("Illegal trailing comma"):  # Python points at the comma, PostgreSQL at the bracket
         bracket = rest[1:].lstrip(" \t\n\r")[:1]
         expected = _EXPECTED["Expecting value" if bracket == "]" else "Expecting property"]
         return f'Expected {expected}, but found "{bracket}".'

@@ -83,8 +83,8 @@ def _padded(value: Value, typmod: int, _settings: object = None) -> str:
     return value.ljust(typmod - TYPMOD_OFFSET) if typmod > TYPMOD_OFFSET else value
 
 
-_HEX_PAIRS = re.compile(r"(?:[ \t\n\r]|[0-9A-Fa-f]{2}|(?!))*+")
-"""Possessive, or each byte takes a hundred; `(?!)` is for Python before 3.11.5 (CPython issue 106052)."""
+_HEX_PAIRS = re.compile(r"(?:[ \t\n\r]|[0-9A-Fa-f]{2})*+")
+"""Possessive, or each byte takes a hundred."""
 
 _ESCAPES = re.compile(r"[^\\]+|\\\\|\\[0-3][0-7]{2}")
 

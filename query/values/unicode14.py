@@ -1,4 +1,4 @@
-"""Makes text functions follow Unicode 14, the version of Python 3.11, on every version of Python.
+"""Makes text functions follow Unicode 14, whichever version of Unicode this Python has.
 
 Indexes, constraints and generated columns store the results of these functions, so all nodes must agree, also after an
 upgrade of Python. A character that was added later has no case, no decomposition and is not a letter.
@@ -16,8 +16,6 @@ from typing import Literal
 
 Form = Literal["NFC", "NFD", "NFKC", "NFKD"]
 
-_IS_NEWER_PYTHON = unicodedata.unidata_version != "14.0.0"
-
 
 @cache
 def _unassigned() -> re.Pattern[str]:
@@ -28,7 +26,7 @@ def _unassigned() -> re.Pattern[str]:
 
 def is_stable(text: str) -> bool:
     """Return False if the text has a character that this Python may know although Unicode 14 does not."""
-    return not _IS_NEWER_PYTHON or text.isascii() or _unassigned().search(text) is None
+    return text.isascii() or _unassigned().search(text) is None
 
 
 def blank_unassigned(text: str) -> str:

@@ -1,4 +1,7 @@
-"""Tells by their names which of the files that an app writes are data. No I/O."""
+"""Tells by their names which of the files that an app writes are data. No I/O.
+
+It also runs in an app's sandbox, on the app's Python, so it imports only the standard library.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a launcher weighs.
-"""The system calls of the launcher that Python 3.11 lacks, and its helpers for child processes.
+"""The system calls of the launcher, and its helpers for child processes.
 
 Source: unshare(2), mount(2), pivot_root(2), openat2(2), seccomp(2), landlock(7), capabilities(7).
 """

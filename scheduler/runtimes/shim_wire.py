@@ -48,8 +48,7 @@ def decode(text: str) -> dict[str, Any]:
     """The JSON object in this text; ValueError for anything else."""
     try:
         value, _ = _json.make_scanner(_Settings)(text.strip(), 0)  # type: ignore[arg-type]
-    except (StopIteration, RecursionError, SystemError) as error:
-        # Python 3.11 reports a syntax error as SystemError while `json.decoder` is not imported.
+    except (StopIteration, RecursionError) as error:
         raise ValueError("not JSON") from error
     if not isinstance(value, dict):
         raise ValueError("not a JSON object")

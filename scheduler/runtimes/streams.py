@@ -14,9 +14,6 @@ from trio.lowlevel import FdStream
 
 from scheduler.runtimes.runtime import Stdio
 
-IUTF8 = 0o40000
-"""Makes backspace erase a whole UTF-8 character. Python 3.11's termios lacks the name."""
-
 END_OF_FILE = b"\x04"
 REPEAT_END_S = 1.0
 CHECK_READ_S_MIN, CHECK_READ_S_MAX = 0.005, 0.25
@@ -54,7 +51,7 @@ class CommandStreams:
         self._input = self._keep(master, slave)
         self.outputs = [self._input]
         modes = termios.tcgetattr(slave)
-        modes[0] |= IUTF8
+        modes[0] |= termios.IUTF8  # backspace erases a whole character
         termios.tcsetattr(slave, termios.TCSANOW, modes)
         self._theirs.callback(os.close, stdout := os.dup(slave))
         self._theirs.callback(os.close, stderr := os.dup(slave))

@@ -68,7 +68,7 @@ async def relay(
         server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
             await asyncio.wait_for(loop.sock_connect(server, ("127.0.0.1", port)), CONNECT_S)
-        except asyncio.TimeoutError:  # noqa: UP041 (another class before Python 3.11)
+        except asyncio.TimeoutError:
             raise ConnectionError("the server accepts no connection") from None
         start = (head if "upgrade" in request.headers else _closing(head)) + b"\r\n\r\n" + rest
         responding = asyncio.ensure_future(_respond(server, client, request, edit, spa=spa))
@@ -128,5 +128,5 @@ async def _send(target: socket.socket, data: bytes) -> None:
     if data:
         try:
             await asyncio.wait_for(asyncio.get_running_loop().sock_sendall(target, data), STALLED_S)
-        except asyncio.TimeoutError:  # noqa: UP041
+        except asyncio.TimeoutError:
             raise ConnectionError("the peer does not read") from None

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import batched
 
 import trio
 
@@ -184,9 +185,9 @@ class Expirer:
                     (each.record.key, each.number) for each in page if may_be_due(bucket.settings.expiry, each, now_ms)
                 ]
                 due = [candidate for candidate in candidates if index.is_due(bucket, *candidate, now_ms)]
-            for first in range(0, len(due), BATCH):
+            for batch in batched(due, BATCH, strict=False):
                 began = trio.current_time()
-                change = Expire(bucket.name, tuple(due[first : first + BATCH]), now_ms)
+                change = Expire(bucket.name, batch, now_ms)
                 done = await self._files.change(bucket.name, change, began + CHANGE_S)
                 removed += int(done.detail)
                 await trio.sleep(PAUSE_FACTOR * (trio.current_time() - began))

@@ -63,7 +63,7 @@ class Authority:
 
 
 def with_strict_extensions(builder, key, issuer_key, *, is_authority: bool) -> x509.CertificateBuilder:
-    """Add the extensions that the default client context requires since Python 3.13."""
+    """Add the extensions that the default client context requires."""
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key())
     builder = builder.add_extension(issuer, critical=False)

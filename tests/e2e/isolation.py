@@ -7,7 +7,6 @@ can create them.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import subprocess
 import sys
@@ -16,9 +15,6 @@ from pathlib import Path
 
 from scheduler.agent.replica_files import MEMORY_FOLDERS
 
-CLONE_NEWNS = 0x00020000
-CLONE_NEWUTS = 0x04000000
-CLONE_NEWNET = 0x40000000
 ADDRESS, ROUTER = "10.76.0.2", "10.76.0.1"
 NETWORK = (
     "link set lo up",
@@ -61,10 +57,8 @@ def move_apart() -> None:
         OSError: This user, or this kernel, may not.
         subprocess.CalledProcessError: The kernel makes no such network.
     """
-    libc = ctypes.CDLL(None, use_errno=True)
     with Path("/proc/thread-self/ns/net").open() as network:
-        if libc.unshare(CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWUTS) != 0:
-            raise OSError(ctypes.get_errno(), "unshare")
+        os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET | os.CLONE_NEWUTS)
         _networks_left.append(os.dup(network.fileno()))
     _created.add(_current_namespaces())
     mounts = [["mount", "--make-rprivate", "/"]]

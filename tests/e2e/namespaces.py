@@ -9,7 +9,6 @@ What a node does not hear is dropped where it would arrive, by nftables: nobody 
 
 from __future__ import annotations
 
-import ctypes
 import http.client
 import json
 import os
@@ -27,7 +26,6 @@ from tests.e2e.cluster import Cluster, Daemon
 SUBNET = "10.77.0."
 MESH_PORT = 6700
 COMMAND_S = 30.0
-CLONE_NEWNET = 0x40000000
 FAKETIME = "*/faketime/libfaketimeMT.so.1"
 """Debian's, in the build whose locks fit programs with threads."""
 
@@ -91,8 +89,7 @@ def clock_from(file: Path) -> dict[str, str]:
 
 def enter_network(descriptor: int) -> None:
     """Move the calling thread into the network namespace of this descriptor."""
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+    os.setns(descriptor, os.CLONE_NEWNET)
 
 
 class Namespace:

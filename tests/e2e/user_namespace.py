@@ -5,12 +5,10 @@ Root stays itself, so that it can read the checkout. COUNT further ids are mappe
 
 from __future__ import annotations
 
-import ctypes
 import os
 import sys
 from pathlib import Path
 
-CLONE_NEWUSER = 0x10000000
 OUTSIDE = 300_000
 
 
@@ -23,8 +21,7 @@ def main(count: int, command: list[str]) -> None:
             for name in ("uid_map", "gid_map"):
                 Path(f"/proc/{pid}/{name}").write_text("0 0 1\n" + (f"1 {OUTSIDE} {count}\n" if count else ""))
         os._exit(0)
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWUSER) != 0:
-        raise OSError(ctypes.get_errno(), "cannot create a user namespace")
+    os.unshare(os.CLONE_NEWUSER)
     os.write(writer, b"!")
     assert os.waitpid(mapper, 0)[1] == 0, "the ids were not mapped"
     os.execvp(command[0], command)

@@ -28,8 +28,7 @@ def old_node(new_mesh: Cluster) -> Iterator[Daemon]:
     node = new_mesh.new_node("n1")
     homes.give_key(node.home)
     with tarfile.open(FIXTURE) as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.4 added the filters
-        archive.extractall(node.home)  # noqa: S202 - the project's own archive
+        archive.extractall(node.home, filter="tar")
     homes.claim(node.home)
     lock = os.open("/sys/fs/cgroup", os.O_RDONLY)
     try:

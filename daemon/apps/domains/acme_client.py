@@ -40,7 +40,7 @@ DETAIL_CHARACTERS_MAX = 500
 
 
 class _Adapter(HTTPAdapter):
-    """Verifies certificates by the same rules on every version of Python. requests adds the trusted authorities."""
+    """Verifies certificates by the rules of `mesh.security.https_trust`. requests adds the trusted authorities."""
 
     def __init__(self) -> None:
         super().__init__()

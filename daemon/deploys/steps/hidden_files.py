@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from itertools import batched
 
 import trio
 
@@ -57,8 +58,8 @@ async def _stored_files(
     services: AppComponents, node: NodeId, app: str, specs: tuple[VolumeSpec, ...], paths: Sequence[str]
 ) -> list[str]:
     deadline, found = trio.current_time() + CHECK_S, list[str]()
-    for at in range(0, len(paths), PATHS_MAX):
-        request = FindFiles(app, specs, tuple(paths[at : at + PATHS_MAX]))
+    for batch in batched(paths, PATHS_MAX, strict=False):
+        request = FindFiles(app, specs, batch)
         async with services.peers.stream(node, FIND_FILES, request, deadline=deadline) as answers:
             async for answer in answers:
                 found += answer.paths

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import batched
 from typing import TYPE_CHECKING
 
 import trio
@@ -233,8 +234,8 @@ class SessionLocks:
         if not self._held:
             link.sessions.discard(self)
             self._link = None
-        for first in range(0, len(unused), BATCH):
-            link.say(Release(self.number, tuple(unused[first : first + BATCH])))
+        for batch in batched(unused, BATCH, strict=False):
+            link.say(Release(self.number, batch))
 
     async def _take(self, lock: Lock, transaction: Transaction, *, is_session: bool, waits: bool) -> bool:
         while lock not in self._held:

@@ -7,6 +7,7 @@ dead mark (a tombstone). A mark holds the Raft index of the row's last change in
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import batched
 from operator import itemgetter
 from typing import Any
 
@@ -135,9 +136,9 @@ class Marks:
         marks, self._new = sorted(self._new, key=itemgetter(0)), []
         text = f"INSERT INTO shard_marks VALUES ({self._new_table}, ?2, ?1, ?4, 1, ?3)"
         entry = (self._index,)
-        for start in range(0, len(marks), ROWS_AT_ONCE):
+        for some in batched(marks, ROWS_AT_ONCE, strict=False):
             yield
-            self._state.run_each(text, [mark + entry for mark in marks[start : start + ROWS_AT_ONCE]])
+            self._state.run_each(text, [mark + entry for mark in some])
 
     def _measure(self, sharding: Sharding, run: tuple[int, int]) -> list[tuple[int, int, int]]:
         """Return the shard, row id and bytes (with overhead) of each locally stored sharded row in an id range."""
@@ -153,8 +154,7 @@ class Marks:
         Each is given as (table, row id, shard, Raft index, size).
         """
         marks = sorted(marks, key=itemgetter(2))
-        for start in range(0, len(marks), ROWS_AT_ONCE):
-            some = marks[start : start + ROWS_AT_ONCE]
+        for some in batched(marks, ROWS_AT_ONCE, strict=False):
             for table, _, _, entry, size in some:
                 self._account(table, entry, -1, -size)
             text = "DELETE FROM shard_marks WHERE oid = ? AND id = ? AND shard = ?"

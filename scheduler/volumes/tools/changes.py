@@ -53,7 +53,7 @@ def read_record(source: Source) -> Record | None:
     try:
         boot, *fields = json.loads((source.state / RECORD).read_bytes())
         record = Record(*fields)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
     return record if (boot, record.snapshot) == (boot_id(), source.parent) else None
 

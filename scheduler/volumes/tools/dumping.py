@@ -53,7 +53,7 @@ def _fifos(lines: bytes) -> Iterator[tarfile.TarInfo]:
             yield member
 
 
-async def prefixed(head: bytes, stream: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def prefixed(head: bytes, stream: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Yield a stream with `head` before its first chunk, so that an early failure still precedes all output."""
     async for chunk in stream:
         yield head + chunk
@@ -86,7 +86,7 @@ async def _output(restic: Program, repository: Repository, *arguments: str) -> A
         await process.wait()
         has_ended.set()
 
-    async def chunks() -> AsyncGenerator[bytes, None]:
+    async def chunks() -> AsyncGenerator[bytes]:
         while True:
             with trio.move_on_after(IDLE_S) as idle:
                 if not (chunk := await stdout.receive_some(CHUNK_BYTES)):
@@ -111,5 +111,5 @@ async def _output(restic: Program, repository: Repository, *arguments: str) -> A
             await stderr.aclose()
 
 
-async def empty_archive() -> AsyncGenerator[bytes, None]:
+async def empty_archive() -> AsyncGenerator[bytes]:
     yield bytes(RECORD_BYTES)

@@ -91,7 +91,7 @@ class Worker:
     async def end_input(self) -> None:
         await self._streams.end_input()
 
-    async def output(self) -> AsyncGenerator[bytes, None]:
+    async def output(self) -> AsyncGenerator[bytes]:
         """Yield the worker's standard output, and then raise its error if it failed."""
         while chunk := await self._streams.read(self._streams.outputs[0], CHUNK_BYTES):
             yield chunk
@@ -107,7 +107,7 @@ class Worker:
         while line := await self._line():
             try:
                 message = dict(json.loads(line))
-            except (ValueError, TypeError):  # a traceback, or an error of the sandbox
+            except ValueError, TypeError:  # a traceback, or an error of the sandbox
                 last = line.decode(errors="replace").strip()[:500] or last
                 continue
             if key in message:

@@ -24,7 +24,6 @@ def test_notes_survive_a_restart_a_restore_an_import_a_move_and_the_apps_removal
     assert notes("/notes") == [1]
     volumes("export", "notes/data", "--snapshot", replaced, "-o", tmp_path / "notes.tar")
     with tarfile.open(tmp_path / "notes.tar") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian's Python 3.11.2 has no filters
         for member in archive:
             archive.extract(member, tmp_path / "copy")
     with closing(sqlite3.connect(tmp_path / "copy" / "notes.db", isolation_level=None)) as database:

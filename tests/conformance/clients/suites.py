@@ -81,13 +81,12 @@ def fetch(folder: Path) -> None:
         alone = ("--no-binary", ":all:", "--no-build-isolation")
         _pip("download", *alone, "--dest", str(folder), f"django=={DJANGO}")
         with tarfile.open(folder / f"django-{DJANGO}.tar.gz") as sources:
-            sources.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian's Python 3.11.2 has no filters
             plain = [
                 each
                 for each in sources
                 if each.isfile() and (folder / each.name).resolve().is_relative_to(folder.resolve())
             ]
-            sources.extractall(folder, plain)  # noqa: S202 (files within the folder alone)
+            sources.extractall(folder, plain, filter="data")
         (folder / f"django-{DJANGO}").rename(folder / "django")
 
 

@@ -1,4 +1,4 @@
-"""State that cannot be read is not taken for missing, on any version of Python."""
+"""State that cannot be read is not taken for missing."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""Every version of Python accepts the same certificates, and its strictest client accepts those of a node."""
+"""Clients accept the certificates that curl does, and Python's strict client accepts those of a node."""
 
 import ssl
 from contextlib import suppress

@@ -52,7 +52,9 @@ def choose(request: dict[str, Any]) -> tuple[str, str]:
 def _digest(path: Path) -> str:
     """Hash a file's content and its execute bit. This is a stored format."""
     with path.open("rb") as file:
-        hashed = hashlib.file_digest(file, "sha256")
+        hashed = hashlib.sha256()
+        while block := file.read(1 << 20):
+            hashed.update(block)
         hashed.update(b"x" if os.fstat(file.fileno()).st_mode & stat.S_IXUSR else b"-")
     return hashed.hexdigest()[:DIGEST_CHARACTERS]
 

@@ -122,6 +122,29 @@ def test_a_user_for_one_app_gets_a_page_for_that_app(blank_page, mesh, tmp_path)
 
 
 @pytest.mark.nightly
+def test_a_user_for_two_apps_gets_a_card_for_each(page, mesh, browser, tmp_path):
+    node, dialog = mesh.nodes[0], page.get_by_role("dialog")
+    for name in ("left", "right"):
+        (tmp_path / "app.yaml").write_text(f"name: {name}\nruntime: static\nreplicas: 0\n")
+        assert node.run("deploy", str(tmp_path)).status == 0
+    visit(page, "/credentials/users")
+    page.get_by_role("button", name="Add user").click()
+    dialog.get_by_label("Name").fill("both")
+    dialog.get_by_label("Scope").select_option("app:left")
+    dialog.get_by_role("checkbox", name="right").check()
+    expect(dialog).to_contain_text("users add both --app left --app right")
+    check_screen(page, "users-add-two-apps")
+    dialog.get_by_role("button", name="Add user").click()
+    with new_page(browser) as own:
+        own.goto(page.locator("[data-copy=link]").inner_text())
+        choose_password(own)
+        expect(own.get_by_text("0 of 0 replicas")).to_have_count(2)
+        check_phone(own, "two-apps-user")
+    for name in ("left", "right"):
+        node.client.delete(f"/v1/apps/{name}")
+
+
+@pytest.mark.nightly
 def test_a_removal_shows_the_keys_of_the_user_and_keeps_the_chosen_one(page, mesh):
     node = mesh.nodes[0]
     accounts.add_user(node, "leaver", scope="admin")

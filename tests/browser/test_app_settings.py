@@ -28,8 +28,8 @@ def node(mesh, tmp_path_factory):
     node.client.delete("/v1/apps/tuned")
 
 
-def settings(node) -> dict[str, str]:
-    return {each["key"]: each["value"] for each in node.client.get("/v1/apps/tuned")["settings"]}
+def settings(node, app: str = "tuned") -> dict[str, str]:
+    return {each["key"]: each["value"] for each in node.client.get(f"/v1/apps/{app}")["settings"]}
 
 
 def apply_changes(page) -> None:
@@ -122,6 +122,37 @@ def test_the_page_restricts_an_app_and_says_who_can_reach_it(page, node):
     expect(access).not_to_contain_text("password")
     wait_until("the app is open again", lambda: node.get("tuned")[0] == 200)
     node.client.delete("/v1/secrets/TUNED_PASSWORD")
+
+
+@pytest.mark.nightly
+def test_hidden_values_survive_other_changes_and_an_app_is_made_public_and_private(page, node, tmp_path):
+    env = "env: {API_TOKEN: hunter2hunter2, SHOP_URL: 'postgres://ada:hunter2@db.example.com/shop'}\n"
+    deploy(node, tmp_path, "masked", env)
+    dialog = page.get_by_role("dialog")
+    visit(page, "/apps/masked/variables")
+    expect(page.get_by_text("postgres://ada:(hidden)@db.example.com/shop")).to_be_visible()
+    check_screen(page, "app-variables-hidden")
+    button(page, "Edit SHOP_URL").click()
+    expect(dialog.get_by_label("Value")).to_have_value("")
+    expect(button(dialog, "Add to changes")).to_be_disabled()
+    dialog.get_by_label("Value").fill("postgres://ada:hunter3@db.example.com/shop")
+    submit(page, "Add to changes")
+    button(page, "Remove API_TOKEN").click()
+    button(page, "Undo the change of API_TOKEN").click()
+
+    open_tab(page, "Settings")
+    for choice, stored in (("true", "true"), ("false", "false"), ("", None)):
+        page.get_by_label("Outside visitors").select_option(choice)
+        button(page, "Review changes").click()
+        expect(dialog.get_by_role("list", name="Changes")).to_contain_text("public")
+        assert "hunter" not in page.content()
+        check_screen(page, f"app-review-public-{stored}")
+        apply_changes(page)
+        assert settings(node, "masked").get("public") == stored
+        expect(page.get_by_label("Outside visitors")).to_have_value(choice)
+    shown = node.run("apps", "exec", "masked", "--", "sh", "-c", 'echo "$API_TOKEN $SHOP_URL"').out
+    assert shown.strip() == "hunter2hunter2 postgres://ada:hunter3@db.example.com/shop"
+    node.client.delete("/v1/apps/masked")
 
 
 def test_a_read_only_sign_in_changes_no_setting_and_opens_no_terminal(browser, node):

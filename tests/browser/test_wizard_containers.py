@@ -86,3 +86,17 @@ def test_an_image_a_dockerfile_and_a_compose_file_are_deployed(blank_page, own_m
         check_screen(page, "wizard-compose-done")
         assert page_of(node, "shop-web") == "imported"
         assert node.run("apps", "exec", "shop-web", "--", "/busybox", "cat", "/run/secrets/password").out == "hunter2"
+
+
+@pytest.mark.nightly
+def test_a_compose_project_is_planned_without_an_unsupported_key(page, tmp_path):
+    write(tmp_path / "vpn", {"compose.yaml": "services:\n  web:\n    image: nginx:1\n    cap_add: [NET_ADMIN]\n"})
+    visit(page, "/deploy")
+    choose(page, tmp_path / "vpn")
+    expect(page.get_by_role("alert")).to_contain_text("--without web.cap_add=NET_ADMIN")
+    page.get_by_label("Deploy without").fill("--without web.cap_add=NET_ADMIN")
+    check_screen(page, "wizard-compose-without")
+    click(page, "Show the plan")
+    expect(shown_command(page)).to_have_text("freecloud deploy --compose --without web.cap_add=NET_ADMIN")
+    expect(page.get_by_text("left out web.cap_add=NET_ADMIN")).to_be_visible()
+    check_screen(page, "wizard-compose-without-plan")

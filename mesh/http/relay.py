@@ -395,7 +395,8 @@ class _RelayAttempt:
             try:
                 objection = await self._hold_body(held, screen)
             except UpstreamFailed as error:
-                if error.result is RelayStatus.BAD_RESPONSE and not held and not screen.is_ordinary:
+                keeps_status = screen.is_ordinary and isinstance(error.__cause__, PeerGone)  # truncated, but valid
+                if error.result is RelayStatus.BAD_RESPONSE and not held and not keeps_status:
                     raise
                 objection, failure = "", error  # the client gets the status and the truncated body
             if objection and screen.withholds:

@@ -37,6 +37,11 @@ WHERE left(schemaname, 3) <> 'pg_' AND (schemaname = $1 OR tableowner = $1)"""
 
 LOGINS = "SELECT rolname FROM pg_catalog.pg_authid WHERE rolcanlogin AND rolpassword IS NOT NULL ORDER BY rolname"
 
+FULL_ACCESS = """
+SELECT d.datname FROM pg_catalog.pg_database d, LATERAL aclexplode(d.datacl) a
+WHERE a.privilege_type = 'CREATE' AND pg_get_userbyid(a.grantee) = $1"""
+"""Lists the databases on which the role $1 has ALL."""
+
 POSTGRES_SPELLINGS = ("postgresql", "pg", "pgsql", "psql")
 
 
@@ -88,14 +93,19 @@ class AppDatabases:
         await self._tell(f'GRANT ALL ON DATABASE "{database}" TO {role_of(app)}', deadline)
 
     async def revoke_unused(self, app: str, *, deadline: float) -> None:
-        """Revoke an app's access to the databases that it has named as its engine but no longer uses."""
+        """Revoke the full access that an app was given to the databases that it no longer uses as its engine.
+
+        An app keeps what was granted to it by hand, until it is removed.
+        """
         state = self._ledger.state
-        named = {name.removeprefix(ENGINE) for name in state.secrets if name.startswith(ENGINE)}
-        if app in state.apps:  # it keeps an attached database that its owner has granted it by hand
-            own = {decode_manifest(each.manifest).engine for each in state.releases.values() if each.app == app}
-            named &= own | state.postgres.databases.keys()
-        named -= {name for name, each in state.postgres.databases.items() if each.app == app}
-        for database in sorted(named - databases_in_use(state, app)):
+        unused = {name.removeprefix(ENGINE) for name in state.secrets if name.startswith(ENGINE)}
+        unused -= {name for name, each in state.postgres.databases.items() if each.app == app}
+        unused -= databases_in_use(state, app)
+        if app in state.apps:
+            unused &= {decode_manifest(each.manifest).engine for each in state.releases.values() if each.app == app}
+        if app in state.apps and unused:  # REVOKE ALL would also take SELECT, which no role has together with ALL
+            unused &= {row[0] for row in (await self._tell(FULL_ACCESS, deadline, (role_of(app),)))[0]["rows"]}
+        for database in sorted(unused):
             try:
                 await self._tell(f'REVOKE ALL ON DATABASE "{database}" FROM {role_of(app)}', deadline)
             except SqlError as error:

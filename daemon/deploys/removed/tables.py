@@ -1,4 +1,4 @@
-"""Finds the tables of apps in the built-in engine. It reads this node's catalog, and starts no SQL process."""
+"""Finds apps' tables and privileges in the built-in engine. It reads this node's catalog, and starts no SQL process."""
 
 from __future__ import annotations
 
@@ -7,11 +7,16 @@ from collections.abc import Iterable
 from daemon.sql.instances import Instances
 from daemon.sql.replica_secrets import role_of
 from mesh.dataclass import dataclass
-from query.catalog.definitions import CATALOG, Object, Role, Schema, Table
+from query.catalog.definitions import CATALOG, Database, DefaultPrivileges, Object, Role, Schema, Table
+from query.catalog.privileges import Grantable, kind_of
 
 DEFINITIONS = """
 SELECT definition FROM objects
 WHERE oid IN (SELECT oid FROM names WHERE space = 'roles' OR space GLOB 'schemas *' OR space GLOB 'relations *')"""
+
+ALL_DEFINITIONS = "SELECT definition FROM objects"
+
+ATTRIBUTES = {"s": "SUPERUSER", "r": "CREATEROLE", "d": "CREATEDB", "b": "BYPASSRLS", "p": "REPLICATION"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,13 +30,39 @@ class AppTables:
 
 async def read_app_tables(instances: Instances) -> dict[str, AppTables]:
     """Return the tables by app, for each role that is named like an app's and has some."""
+    return tables_by_app(await _read_definitions(instances, DEFINITIONS))
+
+
+async def read_granted(instances: Instances, app: str, own_database: str) -> list[str]:
+    """Name the rights that an app's role has been given, apart from those on its own objects and its own database."""
+    objects = await _read_definitions(instances, ALL_DEFINITIONS)
+    roles = {each.oid: each for each in objects if isinstance(each, Role)}
+    role = next((each for each in roles.values() if each.name == role_of(app)), None)
+    if role is None:
+        return []
+    rights = [f"the attribute {name}" for letter, name in ATTRIBUTES.items() if letter in role.attributes]
+    rights += [f"membership in {roles[oid].name}" for oid in role.member_of]
+    for each in objects:
+        if not isinstance(each, Grantable | DefaultPrivileges) or each.owner == role.oid:
+            continue
+        is_own = isinstance(each, Database) and each.name == own_database
+        if is_own or not any(grant.role == role.oid and grant.privileges for grant in each.grants):
+            continue
+        if isinstance(each, DefaultPrivileges):
+            rights.append(f"privileges on the future objects of {roles[each.owner].name}")
+        else:
+            rights.append(f"privileges on {kind_of(each)} {each.name}")
+    return rights
+
+
+async def _read_definitions(instances: Instances, query: str) -> list[Object]:
     store = instances.store
     if not store.applied and not store.required_entry:  # a read would create the file
-        return {}
+        return []
     await instances.read()  # this waits until the catalog is whole
     with store.reading() as tables:
-        rows = list(tables.connection.execute(DEFINITIONS))
-    return tables_by_app(CATALOG.decode(definition) for (definition,) in rows if isinstance(definition, bytes))
+        rows = list(tables.connection.execute(query))
+    return [CATALOG.decode(definition) for (definition,) in rows if isinstance(definition, bytes)]
 
 
 def tables_by_app(definitions: Iterable[Object]) -> dict[str, AppTables]:

@@ -11,8 +11,10 @@ from daemon.apps.projects.members import current_manifests
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed import PREFIX
 from daemon.deploys.removed.inventory import find_removed, take_inventory
+from daemon.deploys.removed.tables import read_granted
 from daemon.deploys.steps.app_limits import given_access, some_of
 from daemon.files.s3.management import has_bucket
+from daemon.sql.replica_secrets import role_of
 from daemon.web.auth import Principal
 from mesh.errors import RefusedError
 from scheduler.manifest.access import Reach, access_of, data_reach
@@ -39,7 +41,7 @@ async def check_data_scope(
     given = set() if main is None else access_of(main)
     given = given.union(*(given_access(services, app) for app in release.kin))
     added = {each.text for each in data_reach(manifest) if each.text not in given and not await release.owns(each)}
-    added |= {*release.adopted(), *await _inherited(services, manifest.name)}
+    added |= {*release.adopted(), *await _inherited(services, manifest.name), *await _granted(services, manifest)}
     if added:
         raise RefusedError(
             f"permission denied for {principal.name}",
@@ -60,6 +62,16 @@ async def _inherited(services: AppComponents, name: str) -> list[str]:
         # A removal deletes that password, so an unfinished first deploy has created this database.
         holdings = [each for each in holdings if each.kind != "postgres"]
     return [f"{each} (kept under that name)" for each in holdings]
+
+
+async def _granted(services: AppComponents, manifest: Manifest) -> list[str]:
+    """Name the rights that an app would get with its SQL role, which outlives an earlier app of that name."""
+    state, name = services.ledger.state, manifest.name
+    if manifest.database_app != name or (name in state.apps and DATABASE + name in state.secrets):
+        return []
+    own = state.postgres.database_of(name)  # `_inherited` decides about that one
+    rights = await read_granted(services.instances, name, "" if own is None else own.name)
+    return [f"{each} (granted to {role_of(name)})" for each in rights]
 
 
 class _Release:

@@ -266,6 +266,28 @@ def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine
         node.client.post("/v1/apps/reader/rollback", {"to": 1})
 
 
+@pytest.mark.nightly
+def test_a_deploy_keeps_the_grants_that_were_made_by_hand(node, deploy):
+    def privileges(role):
+        acl = "pg_database d, LATERAL aclexplode(d.datacl) a WHERE datname = 'sales' AND pg_get_userbyid(grantee) = %s"
+        with connect(node, "freecloud") as built_in:
+            return {row[0] for row in built_in.execute(f"SELECT privilege_type FROM {acl}", [role])}
+
+    node.client.post(DATABASES, {"name": "sales"}, timeout=120)
+    deploy("reports", "database: {engine: sales}\n")
+    deploy("reports", "database: true\n", "--detach-data")
+    assert privileges("app_reports") == set()
+    deploy("billing", "database: true\n")
+    run(
+        node, "db", "query", "GRANT SELECT ON DATABASE sales TO app_reports; GRANT ALL ON DATABASE sales TO app_billing"
+    )
+    deploy("billing", "database: true\nenv: {A: b}\n")
+    deploy("reports", "database: true\nenv: {A: b}\n")
+    assert privileges("app_reports") == {"SELECT"} and "CREATE" in privileges("app_billing")
+    node.client.delete("/v1/apps/reports")
+    assert privileges("app_reports") == set()
+
+
 def test_a_name_that_is_taken_is_refused_and_the_attach_commands_leave_the_server_alone(node):
     with connect(node, "freecloud") as built_in:
         built_in.execute("CREATE DATABASE taken")

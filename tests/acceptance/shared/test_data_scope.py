@@ -75,6 +75,28 @@ def test_a_new_app_does_not_inherit_the_data_of_a_removed_one(node, ci, owner):
     succeeds(ci.deploy("diary", "database: true"))
 
 
+def test_a_new_app_does_not_inherit_the_grants_of_a_removed_one(node, ci, owner):
+    def query(sql):
+        succeeds(node.run("db", "query", sql))
+
+    succeeds(ci.deploy("audit", "database: true"))
+    query("CREATE TABLE wages (id int PRIMARY KEY); CREATE ROLE auditors; GRANT SELECT ON wages TO app_audit")
+    succeeds(ci.deploy("audit", "database: true\nenv: {A: b}"))
+    node.client.delete("/v1/apps/audit")
+    needs_data(ci.deploy("audit", "database: true"), "privileges on table wages (granted to app_audit)")
+    succeeds(ci.deploy("audit"))
+    for grant, what in (
+        ("GRANT SELECT (id) ON wages TO app_audit", "table wages"),
+        ("GRANT auditors TO app_audit", "membership in auditors"),
+        ("ALTER ROLE app_audit CREATEROLE", "CREATEROLE"),
+        ("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO app_audit", "the future objects"),
+    ):
+        query(f"DROP OWNED BY app_audit; DROP ROLE app_audit; CREATE ROLE app_audit; {grant}")
+        needs_data(ci.deploy("audit", "database: true"), what)
+    succeeds(owner.deploy("audit", "database: true"))
+    query("DROP TABLE wages; DROP OWNED BY app_audit")
+
+
 @pytest.mark.nightly
 def test_an_app_token_sees_no_logs_of_an_earlier_app_of_that_name(node, owner):
     def deploy(word):

@@ -12,7 +12,7 @@ from daemon.client import Client
 if TYPE_CHECKING:
     from daemon.documents.credentials import Dependent, Dependents
 
-KEEP_HELP = "keep this S3 key, set of share links, followed branch or user, or `logins` or `all`; repeatable"
+KEEP_HELP = "keep this item, such as token:ID, an S3 key's ID or `logins`, or keep `all`; repeatable"
 
 
 def add_flag(parser: argparse.ArgumentParser) -> None:

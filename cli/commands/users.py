@@ -36,6 +36,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     summary = "end one of your own sessions or tokens"
     end = verb(place, "end-session", summary, end_session, "freecloud users end-session browser-1a2b3c4d")
     end.add_argument("id", help="its ID (see `freecloud users sessions`)")
+    confirmation.add_terminal_flags(end)
+    dependents.add_flag(end)
 
 
 def add_user(options: argparse.Namespace) -> int:
@@ -118,7 +120,16 @@ def list_sessions(options: argparse.Namespace) -> int:
 
 
 def end_session(options: argparse.Namespace) -> int:
-    answer: TokenRevoked = client_of(options).delete(f"/v1/account/sessions/{segment(options.id)}")
+    client, keep = client_of(options), ",".join(options.keep) or None
+    own: OwnAccount = client.get("/v1/account")
+    if any(
+        each["id"] == options.id and each["kind"] == "api" and not each.get("is_session") for each in own["sessions"]
+    ):
+        keep = dependents.confirm(options, client, f"Revoke {options.id}?", token=options.id)
+    elif confirmation.is_wanted(options):
+        confirmation.require(f"End {options.id}?")
+    answer: TokenRevoked = client.delete(f"/v1/account/sessions/{segment(options.id)}", keep=keep)
+    dependents.report(answer.get("ended", ()))
     if options.json:
         output.result(answer)
     else:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from consensus.ledger.ledger_entries import (
     NO_SECRET,
     ChangeAccount,
+    ChangeMaker,
     EndUnlistedLinks,
     OpenSession,
     PutApiToken,
@@ -17,7 +18,8 @@ from consensus.ledger.ledger_entries import (
     RevokeApiToken,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
-from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL
+from consensus.ledger.makers import descendants, is_revoked
+from consensus.ledger.records import APP_SCOPE, ENDED_MS, SEVERAL_APPS_LEVEL, TOKEN_LABEL, USER_LABEL
 from consensus.ledger.sessions import add_session
 from mesh.errors import Kind
 
@@ -38,7 +40,7 @@ def open_session(facts: Facts, entry: OpenSession, context: Context) -> Result:
 def put_api_token(facts: Facts, entry: PutApiToken, context: Context) -> Result:
     if entry.token.token_id in facts.tokens:
         return conflict("this token exists already", entry.token.token_id)
-    if entry.made_by and entry.made_by not in facts.tokens:
+    if is_revoked(entry.made_by, facts.tokens):
         return refused("token", "the session or token that asked for this was revoked")
     if len(facts.tokens) >= facts.limits.tokens:
         return _too_many_tokens(facts)
@@ -68,6 +70,8 @@ def change_account(facts: Facts, entry: ChangeAccount, context: Context) -> Resu
         return result
     for token_id in revoked:
         del facts.tokens[token_id]
+    if entry.revoke_all:
+        _end_descendants(facts, USER_LABEL + entry.user)
     for invite in list(facts.invites.values()) if entry.revoke_all and entry.user else ():
         if invite.user == entry.user:
             facts.invites[invite.token_id] = replace(invite, voided=True)
@@ -77,6 +81,22 @@ def change_account(facts: Facts, entry: ChangeAccount, context: Context) -> Resu
 def revoke_api_token(facts: Facts, entry: RevokeApiToken, context: Context) -> Result:
     if facts.tokens.pop(entry.token_id, None) is None:
         return missing(f"no API token {entry.token_id}")
+    _end_descendants(facts, TOKEN_LABEL + entry.token_id)
+    return done()
+
+
+def _end_descendants(facts: Facts, label: str) -> None:
+    for token in descendants(facts.tokens.values(), label):
+        facts.tokens[token.token_id] = replace(token, expires_ms=ENDED_MS)
+
+
+def change_maker(facts: Facts, entry: ChangeMaker, context: Context) -> Result:
+    if entry.is_invite and entry.token_id in facts.invites:
+        facts.invites[entry.token_id] = replace(facts.invites[entry.token_id], maker=entry.maker)
+    elif not entry.is_invite and entry.token_id in facts.tokens:
+        facts.tokens[entry.token_id] = replace(facts.tokens[entry.token_id], maker=entry.maker)
+    else:
+        return missing(f"no invite {entry.token_id}" if entry.is_invite else f"no API token {entry.token_id}")
     return done()
 
 

@@ -28,6 +28,7 @@ from consensus.ledger.ledger_entries import (
     VoidInvite,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
+from consensus.ledger.makers import is_revoked
 from consensus.ledger.records import PART_TIME_LEVEL, Invite, KeyShare, LogReset, Member, MemberStatus, MeshRecord, Out
 from mesh.names import NodeId, node_id_of
 from mesh.security.validation import NAME_CHARS_MAX
@@ -53,7 +54,7 @@ def add_invite(facts: Facts, entry: AddInvite, context: Context) -> Result:
         return refused("invite.issuer", "only a member invites, and in its own name")
     if not (issuer.trusted and issuer.may_invite):
         return refused("invite.issuer", f"{issuer.name} may not invite")
-    if entry.made_by and entry.made_by not in facts.tokens:
+    if is_revoked(entry.made_by, facts.tokens):
         return refused("token", "the session or token that asked for this was revoked")
     if not 1 <= invite.uses_max <= INVITE_USES_MAX:
         return usage(f"an invite has 1 to {INVITE_USES_MAX} uses")

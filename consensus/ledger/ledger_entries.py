@@ -294,13 +294,25 @@ class PutApiToken:
 
     token: ApiToken
     life_ms: int = 0  # 0 for a restored token: use its own `expires_ms`
-    made_by: str = added(30, "")  # the id of a user's token; the entry is refused if that one was revoked meanwhile
+    made_by: str = added(30, "")  # the id of the caller's token; the entry is refused if that was revoked meanwhile
 
 
 @LEDGER.message("ledger.revoke-api-token")
 @dataclass(frozen=True, slots=True)
 class RevokeApiToken:
+    """Removes a token, and ends the tokens that it has made, at any depth."""
+
     token_id: str
+
+
+@LEDGER.message("ledger.change-maker", level=31)
+@dataclass(frozen=True, slots=True)
+class ChangeMaker:
+    """Gives a token or an invite another maker, so that it outlives its own."""
+
+    token_id: str
+    maker: str
+    is_invite: bool
 
 
 NO_SECRET = b"absent"
@@ -385,6 +397,7 @@ Entry = (
     | Unassign
     | PutApiToken
     | RevokeApiToken
+    | ChangeMaker
     | PutSecret
     | RemoveSecret
     | ChangeAccount

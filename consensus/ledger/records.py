@@ -99,6 +99,7 @@ class Invite:
     voided: bool
     replaces: str = added(30, "")  # the id of a removed member, whose name, zone and role the joiner takes
     user: str = added(30, "")  # the account that created it; removing or resetting that account voids it
+    maker: str = added(31, "")  # as in `ApiToken`
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +121,12 @@ class KeyGeneration:
     retire: bool  # a member that held it was removed: a new generation is due
 
 
+USER_LABEL, TOKEN_LABEL = "user:", "token:"
+"""With a user's name or an API token's id, the labels of a maker. They are stored with spaces between them."""
+
+ENDED_MS = 1
+"""The `expires_ms` of a token that has ended with its maker. Its record stays until what it made has ended too."""
+
 APP_SCOPE = "app:"
 """With an app's name, a scope of an app token, which has no other kind. No operation requires it, so everything is
 refused that `daemon.api.access.app_tokens` does not admit."""
@@ -138,6 +145,7 @@ class ApiToken:
     expires_ms: int  # 0: never
     user: str = added(30, "")  # the account that it belongs to, and ends with
     is_session: bool = added(30, False)  # that user got it by signing in
+    maker: str = added(31, "")  # the labels of the user and the API token that it ends with; "" if not recorded
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,27 +31,38 @@ class Account:
     epoch: str = ""  # random, and replaced by each reset
     link_maker: str = ""  # the user who created the link; "" if no other user did
     link_maker_epoch: str = ""
+    link_token: str = ""  # the id of the API token that created the link; "" if none did, or it was not recorded
 
     @property
     def scopes(self) -> tuple[str, ...]:
         return tuple(self.scope.split())
 
     def encode(self) -> bytes:
-        return json.dumps(asdict(self)).encode()
+        fields = asdict(self)
+        if not self.link_token:
+            del fields["link_token"]  # the previous release cannot read it
+        return json.dumps(fields).encode()
 
     @staticmethod
     def decode(content: bytes) -> Account:
         return Account(**json.loads(content))
 
-    def with_link(self, mesh_id: str, now_ms: int, maker: Account | None = None) -> tuple[Account, str]:
+    def with_link(
+        self, mesh_id: str, now_ms: int, maker: Account | None = None, token_id: str = ""
+    ) -> tuple[Account, str]:
         """Drop all credentials. Return the account and the code of a link that sets a new password."""
         code = f"{self.name}:{secrets.token_hex(24)}"
         cleared = Account(
             self.name, self.scope, self.created_ms, signed_in_ms=self.signed_in_ms, epoch=secrets.token_hex(8)
         )
-        if maker is not None and maker.name != self.name:
-            cleared = replace(cleared, link_maker=maker.name, link_maker_epoch=maker.epoch)
+        cleared = cleared.made_by(maker, token_id)
         return replace(cleared, link_hash=_link_hash(mesh_id, code), link_expires_ms=now_ms + LINK_LIFE_MS), code
+
+    def made_by(self, maker: Account | None, token_id: str) -> Account:
+        """Record the user and the API token that its link ends with."""
+        if maker is None or maker.name == self.name:
+            return replace(self, link_maker="", link_maker_epoch="", link_token=token_id)
+        return replace(self, link_maker=maker.name, link_maker_epoch=maker.epoch, link_token=token_id)
 
     def has_link(self, now_ms: int, maker: Account | None = None) -> bool:
         """Check that the link has not expired, and that the user who created it was not removed or reset since."""

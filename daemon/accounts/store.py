@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from consensus.ledger.ledger_entries import NO_SECRET, ChangeAccount
+from consensus.ledger.makers import is_revoked
 from consensus.ledger.records import APP_SCOPE, ApiToken
 from daemon.accounts import PREFIX
 from daemon.accounts.record import Account
@@ -40,6 +41,12 @@ def read(core: NodeCore, name: str) -> Account | None:
 
 def link_maker(core: NodeCore, account: Account) -> Account | None:
     return read(core, account.link_maker) if account.link_maker else None
+
+
+def has_link(core: NodeCore, account: Account, now_ms: int) -> bool:
+    """Check that an account's link has not expired, and has not ended with the user or the token that created it."""
+    has_ended = is_revoked(account.link_token, core.ledger.state.tokens)
+    return not has_ended and account.has_link(now_ms, link_maker(core, account))
 
 
 def limited_to(core: NodeCore, app: str) -> list[str]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 import trio
 
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
+from consensus.ledger.makers import is_revoked, token_of
 from consensus.ledger.records import ApiToken
 from daemon.api.access.anonymous_body import small_body
 from daemon.api.access.tokens import revoke, token_document
@@ -17,7 +18,7 @@ from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.dashboard.browser_keys import browser_name, check_signature, hex_field, key_hash
 from daemon.documents.credentials import AccessToken, SignInLink, SignInNonce, Token, TokenRevoked
-from daemon.web.auth import ANONYMOUS, SCOPES
+from daemon.web.auth import ANONYMOUS, SCOPES, principal_of, recorded_maker
 from daemon.web.sign_ins import ACCESS_LIFE_S, CODE_LIFE_S, ID_PREFIX, NEW_LINK, Temporary, is_browser
 from daemon.web.validation import schema
 from mesh.errors import (
@@ -73,7 +74,12 @@ async def redeem_code(call: Call) -> AccessToken:
     now_ms = await call.services.leaders_clock.now_ms()
     name = browser_name(call.request.headers.get("user-agent", ""))
     record = ApiToken(ID_PREFIX + secrets.token_hex(4), name, secret_hash, scopes, now_ms, now_ms + TEMPORARY_LIFE_MS)
+    tokens = call.services.ledger.state.tokens
+    if is_revoked(made_by, tokens):
+        raise RefusedError("this sign-in link is not valid", why="its creator was signed out", code="sign-in.code")
     if made_by:
+        record = replace(record, user=tokens[made_by].user, maker=recorded_maker(principal_of(tokens[made_by])))
+    if record.user:
         await _store_for_user(call, record, made_by, now_ms)
     else:
         call.auth.sign_ins.add_temporary(Temporary(record, may_store=True))
@@ -84,10 +90,8 @@ async def redeem_code(call: Call) -> AccessToken:
 async def _store_for_user(call: Call, record: ApiToken, made_by: str, now_ms: int) -> None:
     """Store the sign-in from a user's link as that user's. It is never temporary, because a removal must end it."""
     ledger, deadline = call.services.ledger, change_deadline(call.services)
-    if (maker := ledger.state.tokens.get(made_by)) is None:
-        raise RefusedError("this sign-in link is not valid", why="its creator was signed out", code="sign-in.code")
     await _remove_expired(call, now_ms, deadline)
-    entry = PutApiToken(replace(record, user=maker.user), SIGN_IN_LIFE_MS, made_by)
+    entry = PutApiToken(record, SIGN_IN_LIFE_MS, made_by)
     await ledger.wait_index((await ledger.propose(entry, deadline=deadline)).index, deadline=deadline)
 
 
@@ -151,7 +155,7 @@ async def _store(call: Call, record: ApiToken, now_ms: int) -> None:
     deadline = change_deadline(call.services)
     try:
         await _remove_expired(call, now_ms, deadline)
-        entry = PutApiToken(replace(record, created_ms=0, expires_ms=0), life_ms=SIGN_IN_LIFE_MS)
+        entry = PutApiToken(replace(record, created_ms=0, expires_ms=0), SIGN_IN_LIFE_MS, token_of(record.maker))
         committed = await ledger.propose(entry, deadline=deadline)
     except FreecloudError as error:
         call.services.events.add("sign-in.temporary", f"{record.name} is signed in at this node only: {error}")

@@ -101,7 +101,7 @@ class Dependent(TypedDict):
 class Dependents(TypedDict):
     """What ends with a user or an API token."""
 
-    dependents: list[Dependent]  # S3 keys, share links by bucket, followed branches and users
+    dependents: list[Dependent]  # Tokens, sign-ins, invites, users, S3 keys, share links by bucket, followed branches
 
 
 class TokenRevoked(TypedDict):

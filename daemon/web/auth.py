@@ -15,7 +15,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field
 from functools import lru_cache
 
-from consensus.ledger.records import APP_SCOPE, ApiToken
+from consensus.ledger.makers import token_of
+from consensus.ledger.records import APP_SCOPE, TOKEN_LABEL, USER_LABEL, ApiToken
 from daemon.documents.credentials import Scope
 from daemon.web.sign_ins import is_browser
 from mesh.dataclass import dataclass
@@ -27,7 +28,9 @@ from mesh.security.handshake_limits import source_of
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
 IMPLIED = {"admin": {"read", "deploy", "data", "admin"}, "deploy": {"deploy", "read"}, "data": {"data", "read"}}
 
-USER_LABEL, TOKEN_LABEL = "user:", "token:"
+NO_MAKER = "owner"
+"""The maker of what ends with no user and no token."""
+
 MAKERS_LEVEL = 31
 
 LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
@@ -48,6 +51,7 @@ class Principal:
     processes: tuple[str, ...] = field(default=(), compare=False)  # the apps of their processes, which count as them
     user: str = ""  # the account whose session or token it has; "" for the owner, and for tokens and links of no user
     is_session: bool = False
+    link_token: str = ""  # for a browser, the API token that created its sign-in link
 
     @property
     def full_name(self) -> str:
@@ -56,17 +60,21 @@ class Principal:
         return self.name if not self.user or self.name == user else f"{self.name} of {user}"
 
     @property
+    def api_token(self) -> str:
+        """The id of the API token that it has, or that has signed its browser in; "" if there is none."""
+        if self.is_session:
+            return ""
+        return self.link_token if is_browser(self.token_id) else self.token_id
+
+    @property
     def made_by(self) -> str:
-        """The id of its token if that is a user's, for the credentials that must end with that user."""
-        return self.token_id if self.user else ""
+        """The id of the stored token whose revocation refuses the credentials that this caller is still creating."""
+        return self.token_id if self.user else self.api_token
 
     @property
     def maker(self) -> str:
         """The labels of its user and its API token, which are stored with what must end when either does."""
-        labels = [USER_LABEL + self.user] if self.user else []
-        if self.token_id and not self.is_session and not is_browser(self.token_id):
-            labels.append(TOKEN_LABEL + self.token_id)
-        return " ".join(labels) or "owner"
+        return maker_labels(self.user, self.api_token)
 
     @property
     def apps_in_words(self) -> str:
@@ -83,8 +91,20 @@ class Principal:
             )
 
 
+def maker_labels(user: str, token_id: str) -> str:
+    labels = [USER_LABEL + user] if user else []
+    if token_id:
+        labels.append(TOKEN_LABEL + token_id)
+    return " ".join(labels) or NO_MAKER
+
+
+def user_of(maker: str) -> str:
+    """Return the name of the user among a maker's labels, or ""."""
+    return next((each.removeprefix(USER_LABEL) for each in maker.split() if each.startswith(USER_LABEL)), "")
+
+
 def recorded_maker(principal: Principal) -> str:
-    """Return the maker to store in a JSON record, or "" while nodes of the previous release must read that record."""
+    """Return the maker to store in a record, or "" while nodes of the previous release must read that record."""
     return principal.maker if GATE.allows(MAKERS_LEVEL) else ""
 
 
@@ -193,6 +213,7 @@ def principal_of(token: ApiToken) -> Principal:
         apps_in(token.scopes),
         user=token.user,
         is_session=token.is_session,
+        link_token=token_of(token.maker) if kind == "browser" else "",
     )
 
 

@@ -78,7 +78,7 @@ class SignIns:
         return code
 
     def maker_of(self, code: str) -> str:
-        """Return the id of the user's session or token that created an unused code, or "" if no user did."""
+        """Return the id of the session or token that created an unused code, or "" if the owner did."""
         known = self._codes.get(_digest(code))
         return known.made_by if known else ""
 

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
-from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL, ApiToken
+from consensus.ledger.records import APP_SCOPE, SEVERAL_APPS_LEVEL, TOKEN_LABEL, USER_LABEL, ApiToken
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.credentials import Dependents, NewToken, Token, TokenRevoked, Tokens
-from daemon.web.auth import LIFE_MS_MAX, SCOPES, TOKEN_LABEL, USER_LABEL, apps_in, make_token
+from daemon.web.auth import LIFE_MS_MAX, SCOPES, apps_in, make_token, recorded_maker
 from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
@@ -57,8 +57,9 @@ async def create_token(call: Call) -> NewToken:
     if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
         raise UsageError("a token's lifetime must be more than 0 and at most ten years")
     text, token_id, secret_hash = make_token(call.services.identity.certificate)
-    token = ApiToken(token_id, wanted["name"], secret_hash, scopes, 0, 0, call.principal.user)
-    entry = PutApiToken(token, wanted["life_ms"], made_by=call.principal.made_by)
+    caller = call.principal
+    token = ApiToken(token_id, wanted["name"], secret_hash, scopes, 0, 0, caller.user, maker=recorded_maker(caller))
+    entry = PutApiToken(token, wanted["life_ms"], made_by=caller.made_by)
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
     return {"id": token_id, "token": text}
 
@@ -83,7 +84,11 @@ async def scopes_for_apps(call: Call, wanted: Mapping[str, Any]) -> tuple[str, .
 
 
 async def revoke_token(call: Call) -> TokenRevoked:
-    token_id = _id_of(call.path("id"), call.auth.records())
+    return await revoke_with_dependents(call, _id_of(call.path("id"), call.auth.records()))
+
+
+async def revoke_with_dependents(call: Call, token_id: str) -> TokenRevoked:
+    """Revoke a session, a browser sign-in, or an API token with the access that it has set up."""
     token = call.auth.records().get(token_id)
     if is_browser(token_id) or (token is not None and token.is_session):
         await revoke(call, token_id)
@@ -103,7 +108,7 @@ async def list_dependents(call: Call) -> Dependents:
     if bool(user) == bool(token):
         raise UsageError("give either the parameter 'user' or 'token'")
     label = USER_LABEL + user if user else TOKEN_LABEL + _id_of(token, call.auth.records())
-    found = await find(call.services, label, is_removal=bool(user) and not call.is_set("reset"))
+    found = await find(call, label, is_removal=bool(user) and not call.is_set("reset"))
     return {"dependents": [each.document() for each in found]}
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from daemon.accounts import passwords, store, totp
 from daemon.accounts.record import Account
-from daemon.api.access.tokens import revoke, token_document
+from daemon.api.access.tokens import revoke, revoke_with_dependents, token_document
 from daemon.api.accounts.routes import NEW_PASSWORD, TOTP_OFF, TOTP_ON
 from daemon.api.accounts.sign_in import check_password, unchanged
 from daemon.api.accounts.users import user_document
@@ -45,8 +45,7 @@ async def end_session(call: Call) -> TokenRevoked:
     await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
     if session_id not in [each.token_id for each in store.tokens_of(call.services, name)]:
         raise MissingError(f"{name} has no session {session_id[:40]!r}", hint="see `freecloud users sessions`")
-    await revoke(call, session_id)
-    return {"id": session_id}
+    return await revoke_with_dependents(call, session_id)
 
 
 async def change_password(call: Call) -> UserChanged:

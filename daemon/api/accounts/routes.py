@@ -84,6 +84,7 @@ OPERATIONS = (
         "End one of the caller's sessions or tokens",
         _own("end_session"),
         TokenRevoked,
+        query=KEEP,
     ),
     Operation(
         "POST",

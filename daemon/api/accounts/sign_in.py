@@ -126,12 +126,13 @@ async def choose_password(call: Call) -> UserChanged:
     now_ms = await call.services.leaders_clock.now_ms()
 
     def accepts(account: Account) -> bool:
-        return account.accepts_link(link, mesh_id(call), now_ms, store.link_maker(call.services, account))
+        is_right = account.accepts_link(link, mesh_id(call), now_ms, store.link_maker(call.services, account))
+        return is_right and store.has_link(call.services, account, now_ms)
 
     def linked(account: Account | None) -> Account:
         if account is None or not accepts(account):
             gate.guesses.failed(_address(call), LINKS, trio.current_time())  # or a flood of links would keep its rank
-            why = "it was already used, has expired, is incomplete, or its creator was removed or reset"
+            why = "it was already used, has expired, is incomplete, or its creator was removed, reset or revoked"
             hint = "ask an admin for a new one, from `freecloud users reset`"
             raise RefusedError("this link is not valid", why=why, hint=hint, code="auth.link")
         return account

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from consensus.ledger.makers import is_revoked, token_of
+from consensus.ledger.records import USER_LABEL
 from daemon.accounts import store
 from daemon.accounts.record import Account, checked_name, normal_name
 from daemon.api.access.dependents import ending
@@ -12,7 +14,7 @@ from daemon.api.operations import Call
 from daemon.base.clock import when
 from daemon.cluster.core import NodeCore
 from daemon.documents.accounts import User, UserChanged, UserLink, Users
-from daemon.web.auth import SCOPES, USER_LABEL, apps_in, check_alive
+from daemon.web.auth import SCOPES, apps_in, check_alive, recorded_maker
 from mesh.errors import ConflictError, ExhaustedError, UsageError
 
 USERS_MAX = 50
@@ -25,7 +27,7 @@ async def list_users(call: Call) -> Users:
 
 
 def user_document(core: NodeCore, account: Account, now_ms: int) -> User:
-    has_link = account.has_link(now_ms, store.link_maker(core, account))
+    has_link = store.has_link(core, account, now_ms)
     document: User = {
         "name": account.name,
         "scope": next((scope for scope in SCOPES if scope == account.scope), "deploy"),
@@ -85,11 +87,15 @@ async def reset_user(call: Call) -> UserLink:
 
 
 def _with_link(call: Call, account: Account, now_ms: int) -> tuple[Account, str]:
-    """Give an account a link that ends with the calling user. This node may only now have learned of a removal."""
-    if not call.principal.user:
-        return account.with_link(mesh_id(call), now_ms)
-    check_alive(call.principal.token_id, call.auth.records(), now_ms)
-    return account.with_link(mesh_id(call), now_ms, store.read(call.services, call.principal.user))
+    """Give an account a link that ends with the caller. This node may only now have learned of a removal."""
+    services, caller = call.services, call.principal
+    if caller.made_by:
+        check_alive(caller.made_by, call.auth.records(), now_ms)
+    if caller.user == account.name:  # the reset ends the caller, and must not free the account from its makers
+        token_id = "" if is_revoked(account.link_token, services.ledger.state.tokens) else account.link_token
+        return account.with_link(mesh_id(call), now_ms, store.link_maker(services, account), token_id)
+    maker = store.read(services, caller.user) if caller.user else None
+    return account.with_link(mesh_id(call), now_ms, maker, token_of(recorded_maker(caller)))
 
 
 async def remove_user(call: Call) -> UserChanged:

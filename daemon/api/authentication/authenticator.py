@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.makers import is_revoked, token_of
 from consensus.ledger.records import ApiToken
 from daemon.api.authentication.origins import Origins
 from daemon.api.services import Services
@@ -74,8 +75,10 @@ class Authenticator:
         stored, temporary = self._services.ledger.state.tokens, self.sign_ins.temporary
         if not temporary:
             return stored
-        for record_id in [record_id for record_id in temporary if record_id in stored]:
-            del temporary[record_id]  # from now on the cluster state decides, also about its revocation
+        for record_id, each in list(temporary.items()):
+            # Once it is stored, the cluster state decides, also about its revocation.
+            if record_id in stored or is_revoked(token_of(each.record.maker), stored):
+                del temporary[record_id]
         return ChainMap({record_id: each.record for record_id, each in temporary.items()}, stored)  # type: ignore[arg-type]
 
     def _browser(self, record_id: str, now_ms: int) -> ApiToken:

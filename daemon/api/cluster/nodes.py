@@ -31,6 +31,7 @@ from daemon.documents.nodes import (
 )
 from daemon.edge.hosted import MEMBERS
 from daemon.monitoring.replicas import replica_document
+from daemon.web.auth import recorded_maker
 from daemon.web.validation import schema
 from gossip.messages import StreamProbe
 from gossip.stream_probe import STREAM_PROBE
@@ -127,7 +128,8 @@ async def issue_invite(
     services.headroom.check_ledger()
     check_invite(uses=uses, life_ms=life_ms)
     token, invite = make_invite(services, services.gossip, uses=uses, labels=labels, trusted=trusted)
-    entry = AddInvite(replace(invite, replaces=replaces, user=caller.user), life_ms, caller.made_by)
+    invite = replace(invite, replaces=replaces, user=caller.user, maker=recorded_maker(caller))
+    entry = AddInvite(invite, life_ms, caller.made_by)
     committed = await services.ledger.propose(entry, deadline=change_deadline(services))
     decoded = decode_token(token)
     addresses = [*(address for pin in decoded.pins for address in pin.addresses), *decoded.gateways]

@@ -21,16 +21,15 @@ def _read(context: BackupContext) -> Iterator[Record]:
     for token in (token for token in tokens if not token.is_session):
         times = {"created_ms": token.created_ms, "expires_ms": token.expires_ms}
         rights = {"secret_hash": as_text(token.secret_hash), "scopes": token.scopes}
-        owner = {"user": token.user} if token.user else {}
+        owner = {key: value for key, value in (("user", token.user), ("maker", token.maker)) if value}
         yield "token", {"id": token.token_id, "name": token.name, **rights, **times, **owner}
 
 
 async def _restore(context: BackupContext, fields: Fields) -> list[str]:
     secret_hash = base64.b64decode(fields["secret_hash"], validate=True)
     times = fields["created_ms"], fields["expires_ms"]
-    token = ApiToken(
-        fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times, fields.get("user") or ""
-    )
+    user, maker = fields.get("user") or "", fields.get("maker") or ""
+    token = ApiToken(fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times, user, maker=maker)
     known = context.core.ledger.state.tokens.get(token.token_id)
     if known is None:
         await commit(context.core, PutApiToken(token))
@@ -47,6 +46,7 @@ RULES = BackupRules(
             schema(
                 ("id", "name", "secret_hash", "scopes", "created_ms", "expires_ms"),
                 user="string",
+                maker="string",
                 id="string",
                 name="string",
                 secret_hash="string",

@@ -14,6 +14,7 @@ from consensus.ledger.ledger_entries import (
     Admit,
     Assign,
     ChangeAccount,
+    ChangeMaker,
     ChangeMember,
     CreateMesh,
     Done,
@@ -29,6 +30,7 @@ from consensus.ledger.ledger_entries import (
     RemoveApp,
     RemoveMember,
     Result,
+    RevokeApiToken,
     RotateKey,
     ScaleApp,
     SetApp,
@@ -37,6 +39,7 @@ from consensus.ledger.ledger_entries import (
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import (
+    ENDED_MS,
     ApiToken,
     BootMark,
     Invite,
@@ -197,6 +200,22 @@ def test_an_api_token_lives_from_the_leaders_time_on_and_a_restored_one_as_it_sa
     restored = replace(told, token_id="b")
     script.say(PutApiToken(restored))
     assert script.state.tokens["b"] == restored
+
+
+def test_a_revocation_ends_the_tokens_made_with_it_and_refuses_those_that_race_with_it() -> None:
+    script = Script()
+
+    def put(token_id: str, maker: str) -> str:
+        token = ApiToken(token_id, token_id, b"h", ("admin",), 0, 0, maker=f"token:{maker}" if maker else "owner")
+        return code(script.say(PutApiToken(token, HOUR, made_by=maker)))
+
+    assert {put(*each) for each in (("a", ""), ("b", "a"), ("c", "b"), ("kept", "a"), ("d", "kept"))} == {"done"}
+    assert code(script.say(ChangeMaker("kept", "owner", is_invite=False))) == "done"
+    assert code(script.say(ChangeMaker("kept", "owner", is_invite=True))) == "not-found"
+    script.say(RevokeApiToken("a"))
+    assert [key for key, token in script.state.tokens.items() if token.expires_ms == ENDED_MS] == ["b", "c"]
+    assert [put("late", maker) for maker in "acd"] == ["token", "token", "done"]
+    assert code(script.say(AddInvite(script.new_invite(), HOUR, made_by="c"))) == "token"
 
 
 def test_a_reset_revokes_a_users_tokens_and_those_that_race_with_it_are_refused() -> None:

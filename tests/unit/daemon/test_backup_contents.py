@@ -50,7 +50,10 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     ),
     App: ("name current previous_stable replicas state reason", {"changed_ms next_replica": DERIVED}),
     Release: ("app number bundle bundle_bytes manifest manifest_text created_ms", {"holders": NODES}),
-    ApiToken: ("token_id name secret_hash scopes created_ms expires_ms user", {"is_session": "users sign in again"}),
+    ApiToken: (
+        "token_id name secret_hash scopes created_ms expires_ms user maker",
+        {"is_session": "users sign in again"},
+    ),
     SecretRecord: ("name ciphertext updated_ms", {"generation": DERIVED}),
     AppRuns: ("app released slots completed", {"runs": HISTORY, "attempted restart_index": DERIVED}),
     VaultSnapshot: ("retired header entries", {"version": DERIVED}),
@@ -109,7 +112,7 @@ WRITERS = {
 }
 """The modules that store secrets, each with a name that it uses."""
 
-NOT_SECRETS = {"volume:", "pg:", "app:"}
+NOT_SECRETS = {"volume:", "pg:", "app:", "invite:"}
 
 
 def sources() -> dict[str, str]:

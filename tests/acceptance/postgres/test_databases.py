@@ -269,9 +269,10 @@ def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine
 @pytest.mark.nightly
 def test_a_deploy_keeps_the_grants_that_were_made_by_hand(node, deploy):
     def privileges(role):
-        acl = "pg_database d, LATERAL aclexplode(d.datacl) a WHERE datname = 'sales' AND pg_get_userbyid(grantee) = %s"
+        query = """SELECT privilege_type FROM pg_database d, LATERAL aclexplode(d.datacl) a
+            WHERE datname = 'sales' AND pg_get_userbyid(grantee) = %s"""
         with connect(node, "freecloud") as built_in:
-            return {row[0] for row in built_in.execute(f"SELECT privilege_type FROM {acl}", [role])}
+            return {row[0] for row in built_in.execute(query, [role])}
 
     node.client.post(DATABASES, {"name": "sales"}, timeout=120)
     deploy("reports", "database: {engine: sales}\n")

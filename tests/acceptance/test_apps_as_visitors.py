@@ -27,7 +27,7 @@ def get(port, host, is_secure):
         return "refused"
     if is_secure:
         connection.sock = ssl._create_unverified_context().wrap_socket(connection.sock, server_hostname="{SHOP}")
-    connection.request("GET", "/", headers={{"X-Forwarded-For": "192.168.1.2"}})
+    connection.request("GET", "/x", headers={{"X-Forwarded-For": "192.168.1.2"}})
     response = connection.getresponse()
     seen = json.load(response)
     return seen.get("x-forwarded-for", "")[:7] if response.status == 200 else response.status
@@ -62,7 +62,7 @@ def test_an_app_is_an_outside_visitor_of_its_node(tmp_path: Path, front: tuple[s
         hosts = ("open.localhost", "shop.localhost", "guarded.localhost")
         assert visit(node, *((ca.http_port, host, False) for host in hosts)) == ["198.18.", 404, 403]
         assert visit(node, *((ca.https_port, host, True) for host in (SHOP, *hosts))) == ["198.18."] * 2 + [404, 403]
-        assert visit(node, *((ca.http_port, host, False) for host in ("login.lan", "vault.lan"))) == ["198.18.", 404]
+        assert visit(node, *((ca.https_port, host, True) for host in ("login.lan", "vault.lan"))) == ["198.18.", 404]
         api = int(node.addresses["http"].rpartition(":")[2])
         assert visit(node, *((port, "any", False) for port in (18082, 18081, api))) == ["", "refused", "refused"]
         assert [node.get(app)[0] for app in ("shop", "guarded")] == [200, 200]

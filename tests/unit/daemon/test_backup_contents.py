@@ -58,7 +58,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     AppRuns: ("app released slots completed", {"runs": HISTORY, "attempted restart_index": DERIVED}),
     VaultSnapshot: ("retired header entries", {"version": DERIVED}),
     DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
-    Domain: ("name app by_command redirect is_hooks is_dashboard is_inside", {"index": DERIVED}),
+    Domain: ("name app by_command redirect is_hooks is_dashboard is_inside is_reserved", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
     PackageLock: ("key files notes", {"created_ms": HISTORY}),
     DependencyLock: ("key app refresh_id bundles title listing file_name content", {"used_ms": HISTORY}),

@@ -1,7 +1,7 @@
 """Keeps a node's apps on their version of Python when an upgrade moves the daemon to another one. Blocks.
 
 An app's code and its recorded packages may not work on a newer Python. The file `apps-python` of the state directory
-therefore has the path of the interpreter that the apps use. `cli.ssh.remote.node` writes it too.
+therefore has the path of the interpreter that the apps use. `freecloud upgrade` writes it too.
 """
 
 from __future__ import annotations

@@ -13,9 +13,11 @@ from pathlib import Path
 from daemon.config.home import write_atomically
 from mesh.errors import DiskError, ExhaustedError, MissingError, RefusedError, UsageError
 from scheduler.manifest.folder_spec import SYSTEM_PATH, is_within
+from scheduler.runtimes.user_ids import is_host_root
 from scheduler.shares.choice import share_of
+from scheduler.shares.owners import ROOT_STAND_IN
 from scheduler.shares.privileged_files import find_privileged
-from scheduler.shares.table import FILE_NAME, Share, disks_of, encode_shares, read_shares
+from scheduler.shares.table import FILE_NAME, Share, disks_of, encode_shares, has_no_owners, read_shares
 
 SHARES_MAX, PATH_BYTES_MAX, PATHS_BYTES_MAX = 32, 255, 1024
 """The paths are in the node's gossip record, which has 4 KiB."""
@@ -63,6 +65,25 @@ def check_programs(share: Share) -> list[str]:
         raise RefusedError(f"cannot share {share.path} writable", why=why, hint=hint, code=REFUSED)
     unsure = f"{share.path} was too large to search for setuid programs, which apps could change; check with {search}"
     return [unsure] if found is None else []
+
+
+def take_from_root(home: Path, share: Share) -> None:
+    """Give a new writable share of root's to the stand-in, because an app acts as the owner of its folder.
+
+    Raises:
+        RefusedError: It has files. Only the user knows whether they are the app's or root's own.
+    """
+    path, status = Path(share.path), Path(share.path).stat()
+    if not share.writable or status.st_uid != 0 or not is_host_root() or has_no_owners(status.st_dev):
+        return
+    if share_of(share.path, [each for each in read_shares(home) if each.writable]):
+        return  # its apps have written their files as root
+    if not path.is_dir() or any(path.iterdir()):
+        owner = f"{ROOT_STAND_IN}:{ROOT_STAND_IN} {shlex.quote(share.path)}"
+        why = "it belongs to root, so apps would read and create files as root there"
+        hint = f"run `chown -R {owner}` to give its files to apps, or leave out -R to keep root's files from them"
+        raise RefusedError(f"cannot share {share.path} writable", why=why, hint=hint, code=REFUSED)
+    os.chown(path, ROOT_STAND_IN, status.st_gid or ROOT_STAND_IN, follow_symlinks=False)
 
 
 def _check_text(path: str) -> None:

@@ -113,12 +113,13 @@ def _find(folder: HostFolder, shares: Sequence[Share], *, create: bool) -> Found
 def _status(share: Share, source: str, *, create: bool) -> tuple[os.stat_result, tuple[int, int]]:
     """Return the status of a path in a share, and the uid and gid that an app acts as there.
 
-    That is root only where the owner has given root's files to apps: in a writable share, whose files they may have
-    made, in a read-only share that nobody else may open, and on a file system without owners.
+    That is root only where the owner has given root's files to apps: in a writable share that does not belong to the
+    stand-in, in a read-only share that nobody else may open, and on a file system without owners.
     """
     fd = open_without_links(share.path)
     try:
-        keeps_root = share.writable or _is_only_for_root(os.fstat(fd))
+        top = os.fstat(fd)
+        keeps_root = top.st_uid != ROOT_STAND_IN if share.writable else _is_only_for_root(top)
         for name in filter(None, source.removeprefix(share.path).split("/")):
             if create and not os.access(name, os.F_OK, dir_fd=fd, follow_symlinks=False):
                 _make_folder(fd, name)

@@ -14,7 +14,7 @@ Rows = list[tuple[int, int, int]]
 IDS_END = (1 << 32) - 1
 
 ROOT_STAND_IN = 65533
-"""The user and group that apps act as in a read-only share of root's. Distributions give this id to no account."""
+"""The user and group that apps act as in place of root in a share. Distributions give this id to no account."""
 
 
 def for_process(owner: tuple[int, int], user: int) -> dict[str, Rows]:

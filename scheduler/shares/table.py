@@ -16,6 +16,8 @@ from scheduler.runtimes.procfs import read_file
 
 FILE_NAME = "shares.json"
 
+WITHOUT_OWNERS = (b"vfat ", b"exfat ", b"ntfs", b"fuseblk ", b"cifs ", b"smb3 ", b"nfs", b"9p ", b"virtiofs ")
+
 
 @dataclass(frozen=True, slots=True)
 class Share:
@@ -75,10 +77,10 @@ def why_absent(share: Share, source: str) -> str:
 
 
 def has_no_owners(device: int) -> bool:
-    """Return whether a device has a FAT file system, where all files have the owner that it was mounted with."""
+    """Return whether the owners of a device's files are set by its mount options, as on FAT, or by a server."""
     number = f"{os.major(device)}:{os.minor(device)}".encode()
     rows = (line.partition(b" - ") for line in read_file("/proc/self/mountinfo").splitlines())
-    return any(mount.split()[2] == number and kind.startswith((b"vfat ", b"exfat ")) for mount, _, kind in rows)
+    return any(mount.split()[2] == number and kind.startswith(WITHOUT_OWNERS) for mount, _, kind in rows)
 
 
 def _mount_points() -> set[str]:

@@ -171,28 +171,30 @@ def test_a_process_and_a_container_use_the_real_folders_and_leave_them_as_they_w
 
 
 @pytest.mark.parametrize("kind", ["container", pytest.param("process", marks=pytest.mark.nightly)])
-def test_an_app_owns_the_files_of_roots_writable_share_and_no_others(node: Daemon, tmp_path: Path, kind: str) -> None:
+def test_an_app_is_not_root_in_a_share_of_roots(node: Daemon, tmp_path: Path, kind: str) -> None:
     media = write(tmp_path / "media", {"song": "la", "key": "private"}, owner=0)
-    files = write(tmp_path / "files", {"db/rows": "old\n"}, owner=0)  # as an app of 0.3.0 has left them
+    files = write(tmp_path / "files", {"db/rows": "old\n"}, owner=0)
     modes = {media: 0o755, media / "song": 0o644, media / "key": 0o640}
     for path, mode in (modes | {files: 0o755, files / "db": 0o700, files / "db/rows": 0o600}).items():
         path.chmod(mode)
-    os.chown(files, 0, 100)
     run(node, "shares", "add", str(media))
+    assert "chown -R 65533:65533" in refused(node, "shares", "add", str(files), "--writable")
+    os.chown(files, 65533, 65533)
     run(node, "shares", "add", str(files), "--writable")
     start, inside = ("image: box:1\n", "/") if kind == "container" else (SERVER, "")
     deploy(node, tmp_path / "web", f"name: web\n{start}folders: {{{inside}media: {media}, {inside}files: {files}}}\n")
-    steps = "cp media/song files/new && echo new >> files/db/rows && chmod 750 files/db && cat files/db/rows"
+    steps = "cp media/song files/new && cat files/new"
     attempts = {
+        "cat files/db/rows": "Permission denied",
         "cat media/key": "Permission denied",
         "chmod u+s files/new": "Operation not permitted",
         "mknod files/disk b 7 0": "Operation not permitted",
     }
     done = shell(node, "web", "; ".join([f"cd {inside or '.'}", steps, *attempts, "true"]))
     errors = [line.rpartition(": ")[2] for line in done.err.splitlines()]
-    assert (done.out, errors) == ("old\nnew\n", [*attempts.values()])
+    assert (done.out, errors) == ("la", [*attempts.values()])
     assert ((files / "new").read_text(), (files / "new").stat().st_mode & stat.S_ISUID) == ("la", 0)
-    assert {path.stat().st_uid for path in (media, files, *files.rglob("*"))} == {0}
+    assert [path.stat().st_uid for path in (media, files / "db", files / "new")] == [0, 0, 65533]
     os.chown(media / "key", 65533, 65533)  # the step that an upgrade names
     assert shell(node, "web", f"cat {inside}media/key").out == "private"
     if kind == "process":  # bubblewrap needs openat2, with which the app could create a setuid file

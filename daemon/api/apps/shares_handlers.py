@@ -37,6 +37,7 @@ async def add(call: Call) -> HostShare:
     share = await _on_disk(partial(share_edits.new_share, home, wanted["path"], writable=bool(wanted.get("writable"))))
     warnings = await _on_disk(partial(share_edits.check_programs, share))
     async with watch.editing:
+        await _on_disk(partial(share_edits.take_from_root, home, share))
         await trio.to_thread.run_sync(share_edits.add_share, home, share)
         await _publish(services)
     services.events.add("share.added", f"{share.path} is shared {'writable' if share.writable else 'read-only'}")

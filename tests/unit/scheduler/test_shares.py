@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from daemon.local import share_edits
-from daemon.local.share_edits import add_share, check_programs, new_share
+from daemon.local.share_edits import add_share, check_programs, new_share, take_from_root
 from gossip.record import SharedFolder
 from mesh.errors import DamagedError, FreecloudError, ManifestError, RefusedError, UnavailableError
 from scheduler.containers.launcher_calls import LaunchError
@@ -187,6 +187,20 @@ async def test_an_app_owns_roots_files_only_in_a_writable_or_closed_share_and_no
     [found] = await find_folders(home, [HostFolder("data", f"{files}{source}", read_only=read_only)])
     assert found.owner == (acts_as, acts_as)
     assert {(path.stat().st_uid, path.stat().st_gid) for path in (files, *files.iterdir())} == {(0, 0)}
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+async def test_only_a_new_and_empty_writable_share_is_taken_from_root(home: Path, tmp_path: Path) -> None:
+    empty, earlier = tmp_path / "empty", tmp_path / "files"
+    empty.mkdir()
+    add_share(home, Share(str(earlier), writable=True))
+    for path, writable, owner in ((earlier, True, 0), (empty, False, 0), (empty, True, 65533)):
+        take_from_root(home, Share(str(path), writable=writable))
+        assert path.stat().st_uid == owner
+    add_share(home, Share(str(empty), writable=True))
+    (empty / "roots").mkdir()
+    [found] = await find_folders(home, [HostFolder("data", f"{empty}/roots")])
+    assert found.owner == (65533, 65533)
 
 
 @pytest.mark.parametrize("swapped", ["files", "files/inner"])

@@ -67,9 +67,10 @@ def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp
         assert values(live.data(subscription))["env.COLOUR"] == "deep blue"
         live.send(type="auth", token=reader)
         live.data(subscription, lambda document: values(document)["env.COLOUR"] is None)
-    for secret in (reader, deployer):  # the first use of a bucket needs the scope data
+    worked(app.other.run("storage", "mb", others := f"{app.name}-others"))
+    for secret in (reader, deployer):  # the first use of an existing bucket needs the scope data
         with pytest.raises(RefusedError, match="permission denied"):
-            client_with(app.other, secret).post(f"/v1/apps/{app.name}/settings", {"set": {"bucket": "others"}})
+            client_with(app.other, secret).post(f"/v1/apps/{app.name}/settings", {"set": {"bucket": others}})
 
 
 def test_simultaneous_changes_and_a_deploy_all_take_effect(app: App, mesh: Cluster, tmp_path: Path) -> None:

@@ -764,8 +764,8 @@ def _files(ask: Asker) -> None:
     assert ask("GET", "/v1/buckets/photos?metadata=true")["objects"][0]["metadata"] == {"place": "sea"}
     url = ask("POST", "/v1/shares", {"bucket": "photos", "key": "one.json", "life_ms": 60_000})["url"]
     assert ask("GET", f"/v1/shared/photos/{url.partition('/v1/shared/photos/')[2]}") == {"taken": "at the sea"}
+    assert ask("GET", "/v1/dependents?token=test")["dependents"]
     ask("DELETE", f"/v1/shares/{ask('GET', '/v1/shares')['shares'][0]['id']}")
-    ask("GET", "/v1/dependents?user=ada")
     ask("PATCH", "/v1/buckets/photos", {"quota_bytes": 1_000, "versioning": "on", "expiry": [{"after_s": 60}]})
     ask("POST", "/v1/versions/photos", {"key": "one.json", "version": "null"})
     assert ask("GET", "/v1/backup/files/photos")["versions"][0]["headers"] == {"x-amz-meta-place": "sea"}

@@ -386,6 +386,8 @@ def test_a_caddy_that_hangs_is_replaced_and_one_without_a_daemon_ends(tmp_path: 
     with one_node(tmp_path, with_caddy()) as (ca, node):
         hung = wait_for_front(node)["pid"]
         os.kill(hung, signal.SIGSTOP)
+        threads = Path(f"/proc/{hung}/task")
+        wait_until("Caddy has stopped", lambda: all(") T " in each.read_text() for each in threads.glob("*/stat")))
         assert ask(ca, node)[0] == 200, "the connection waits in the accept queue for the built-in listener"
         wait_until("another Caddy serves", lambda: node.status()["front"]["pid"] not in (None, hung))
         assert (is_running(hung), "Caddy does not answer" in node.run("events").out) == (False, True)

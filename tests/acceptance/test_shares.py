@@ -363,7 +363,7 @@ def test_the_folder_question_shares_a_folder_and_a_volume_stays_one(
     assert "db is shared, but stays the volume" in plan.err
     assert f"box uses n1:{project}/inbox, n1:{project}/scans in place" in plan.err
     assert not misfits_printed("deploy --compose --plan", run(node, "deploy", str(project), "--plan", "--json").out)
-    run(node, "deploy", str(project), "--compose", "--share-folder", "db")
+    run(node, "deploy", str(project), "--compose", "--share-folder", "db", "--detach-data")
     assert shell(node, "paper-box", "touch /db/new; ls /db").out == "new\n"
     assert (project / "db/new").exists()
 
@@ -434,6 +434,7 @@ def test_the_node_of_an_ordinary_user_shares_folders_with_processes_and_containe
             manifest = (
                 f'name: {app}\nimage: test/image\nuser: "{user}"\nfolders: {{/media: {media}, /files: {files}}}\n'
             )
+            manifest += "shares_data_with: [linux]\n" if app == "root" else "shares_data_with: [root]\n"
             run(node, "deploy", str(write(own / app, {"app.yaml": manifest})), "--image-archive", str(archive))
             check_confined(node, app, "/", media, files, OWNER)
 

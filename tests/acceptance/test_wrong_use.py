@@ -50,9 +50,9 @@ ALSO_NEEDED = {
     "freecloud registry login": ["--username", "ada"],
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],
-    "freecloud db shards forget": ["--yes"],
+    "freecloud db shards forget": ["--lost", "--yes"],
     "freecloud db move": ["--to", "postgres"],
-    "freecloud backup extract": ["--table", "orders", "-o", "-"],
+    "freecloud backup extract": ["--table", "orders"],
     "freecloud backup schedule set": ["--every", "24h"],
 }
 """Flags that a command needs although its parser does not mark them as required."""
@@ -87,6 +87,7 @@ def arguments_of(parser: Parser, folder: Path) -> list[str]:
         value = "render" if action.dest in ("provider", "entry") else value
         value = "sticky=true" if action.metavar == "KEY=VALUE" and action.dest == "settings" else value
         value = "work_mem=8MB" if action.metavar == "NAME=VALUE" and action.dest == "values" else value
+        value = "-" if parser.prog == "freecloud backup extract" and action.option_strings else value
         value = "10Gi" if action.metavar == "SIZE" else value
         value = "nothing:/a" if (parser.prog, action.dest) == ("freecloud apps cp", "source") else value
         value = "now" if action.metavar == "TIME" and action.dest == "at" else value

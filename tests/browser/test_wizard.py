@@ -225,7 +225,13 @@ def test_a_database_is_kept_and_the_settings_add_and_attach_volumes(wizard, mesh
     assert notes_app.ask(node, app, "/notes") == [1]
 
     assert node.run("apps", "unset", app, "volumes", "--detach-data").status == 0
+
+    def states():
+        return sorted(volume["state"] for volume in node.client.get("/v1/volumes", app=app)["volumes"])
+
+    wait_until("the volume is detached", lambda: states() == ["in-use", "unused"])
     visit(page, f"/apps/{app}/settings")
+    expect(page.get_by_role("list", name="Volumes")).not_to_contain_text("media")
     expect(page.get_by_role("list", name="Volumes")).to_contain_text("keeps the file notes.db")
     click(page, "Add or attach a volume")
     page.get_by_role("group", name="New volume").get_by_role("combobox").first.select_option("media")
@@ -235,7 +241,7 @@ def test_a_database_is_kept_and_the_settings_add_and_attach_volumes(wizard, mesh
     page.get_by_role("button", name="Review changes").click()
     page.get_by_role("dialog").get_by_role("button", name="Apply").click()
     expect(page.get_by_text(f"The changes to {app} are applied")).to_be_visible()
-    assert [volume["state"] for volume in node.client.get("/v1/volumes", app=app)["volumes"]] == ["in-use"] * 2
+    assert states() == ["in-use"] * 2
     assert notes_app.ask(node, app, "/notes") == [1]
 
 

@@ -40,7 +40,7 @@ def remote(node, scope):
 
 def test_a_published_port_leads_to_the_service_and_no_other_app_gets_it(mesh, deployed, other, tmp_path):
     assert ADDRESS in deployed.out
-    assert "anyone who can reach an open address reaches echo" in deployed.err
+    assert "every inside visitor reaches echo there" in deployed.err
     assert exchange(ADDRESS, b"hello ") == b"hello bye"
 
     def states():

@@ -27,7 +27,7 @@ def flood_disk() -> None:
     number = 0
     while True:
         number += 1
-        Path(f"flood-{number}").write_bytes(bytes(1 << 20))
+        Path(f"flood-{number}.tmp").write_bytes(bytes(1 << 20))
 
 
 def flood_log() -> None:

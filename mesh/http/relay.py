@@ -55,7 +55,7 @@ SCREEN_S = 3.0
 """How much of a response that has a `Screen` is held back, and for how long. The rest is checked as it passes."""
 
 FIRST_BYTES_S = 0.1
-"""How long the head of an ordinary response that has a `Screen` waits for the body's start. No body is held back."""
+"""The head of an ordinary response with a `Screen` waits this long for the body's start. No body is held back."""
 
 CLOSE_S = 2.0
 

@@ -36,7 +36,7 @@ OTHER_INDEXES = (
 NOT_URLS = ("direct", "off", "false", "null")
 PIP_LISTS = ("PIP_FIND_LINKS", "PIP_EXTRA_INDEX_URL", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT")
 PIP_PATHS = ("PIP_INDEX_URL", "PIP_CERT", "PIP_CLIENT_CERT")
-NPM_PUBLIC_HOST = "registry.npmjs.org"
+NPM_PUBLIC_TOKEN = "npm_"  # how the tokens of npm's public registry begin
 NPM_PATHS = ("cafile", "certfile", "keyfile", "nodedir")
 
 # These choose where packages and output go, which is the build's business.
@@ -160,10 +160,11 @@ class OwnerSettings:
         """
         named = {key: url for key, url in (settings | self.npm).items() if key.endswith("registry")}
         named |= {name: environment[name] for name in OTHER_INDEXES if name in environment}
+        public = {_npm_host(key) for key, value in settings.items() if value.strip("\"'").startswith(NPM_PUBLIC_TOKEN)}
         used = set()
         for key, url in named.items():
             host = _npm_host(url)
-            if host != NPM_PUBLIC_HOST or key.startswith("@"):  # only a scope's packages can be private there
+            if host not in public or key.startswith("@"):  # only a scope's packages can be private there
                 used.add(host)
         unused = {_npm_host(key) for key in settings if key.startswith("//")} - used
         for host in sorted(unused):

@@ -56,13 +56,13 @@ def test_the_users_npmrc_arrives_with_its_variables_expanded(tmp_path: Path, use
     ("setting", "given"),
     [
         ("", []),
-        ("registry=https://registry.npmjs.org/", []),
-        ("@firm:registry=https://registry.npmjs.org/", ["publishes"]),
+        ("registry=https://public.example.test/", []),
+        ("@firm:registry=https://public.example.test/", ["publishes"]),
         ('registry="https://NPM.example.test/all/"', ["installs"]),
     ],
 )
 def test_a_build_gets_only_the_logins_of_registries_that_the_node_names(tmp_path, user, setting, given):
-    logins = "//registry.npmjs.org/:_authToken=publishes\n//npm.example.test/all/:_authToken=installs\n"
+    logins = "//public.example.test/:_authToken=npm_publishes\n//npm.example.test/all/:_authToken=installs\n"
     (user / ".npmrc").write_text(logins + setting)
     settings = load(tmp_path)
     visible = Path(settings.environment["NPM_CONFIG_USERCONFIG"]).read_text() + str(settings.npm)

@@ -100,7 +100,7 @@ def test_a_wheel_that_fails_at_import_at_start_or_after_serving_leaves_every_nod
 
         at_start = {"daemon/startup/supervisor.py": "async def run_node(*_): raise RuntimeError('a fault at start')"}
         done = made.upgrade(next_build(wheel, "9.0.2", added=at_start))
-        assert (done.status, "a fault at start" in done.err, "returned to" in done.err) == (1, True, True), done
+        assert (done.status, "RuntimeError at" in done.err, "returned to" in done.err) == (1, True, True), done
         assert sum(node.pid not in pids for node in nodes) == 1
         all_serve(made, "first")
 

@@ -67,7 +67,7 @@ def test_services_return_from_a_broken_build_and_boot_into_a_good_one(
         upgrade = f"PYTHONPATH={ROOT} ~/env/bin/freecloud upgrade {HOME} --watch 1s"
 
         failed = vm.run(f"{upgrade} {broken}")
-        assert (failed.status, "a fault at start" in failed.err, "first returned" in failed.err) == (1, True, True), (
+        assert (failed.status, "RuntimeError at" in failed.err, "first returned" in failed.err) == (1, True, True), (
             failed
         )
         assert vm.sh("cat /etc/systemd/system/freecloud.service") == unit

@@ -131,7 +131,8 @@ def _ignore_undecodable_names() -> None:
     report = sys.unraisablehook
 
     def hook(unraisable: sys.UnraisableHookArgs) -> None:
-        if not (unraisable.exc_type is UnicodeDecodeError and isinstance(unraisable.object, bytes)):
+        is_in_callback = "ssl servername callback" in (unraisable.err_msg or "")  # Python gives no other sign
+        if not (is_in_callback and unraisable.exc_type is UnicodeDecodeError):
             report(unraisable)
 
     sys.unraisablehook = hook

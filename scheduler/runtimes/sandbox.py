@@ -2,7 +2,7 @@
 
     bubblewrap   private file system, process, IPC and host name namespaces; also its own uid if the daemon is root
     uid          its own uid; needs root, and is used where namespaces are unavailable (most containers)
-    landlock     the daemon's uid, with only listed paths, no signals to outside processes and no unix sockets
+    landlock     the daemon's uid, with only listed paths, no signals to outside processes and no others' unix sockets
     none         no isolation; only if the node was started with --unsandboxed
 
 Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app the view that bubblewrap
@@ -198,7 +198,7 @@ class Sandbox:
             "database": launch.database,
             "local_ports": list(launch.local_ports),
             "supervised": self.supervises_containers if launch.container else self.supervised,
-            "unix_sockets": self.rung is SandboxLevel.BUBBLEWRAP or launch.container is not None,
+            "unix_sockets": self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts or launch.container is not None,
             "connect": numbers["connect"],
             "uses": launch.uses,
             "services_socket": str(launch.services_socket or ""),
@@ -286,10 +286,11 @@ class Sandbox:
                 ]
             case SandboxLevel.LANDLOCK:
                 inner["scoped"] = True
-                inner |= {"seccomp": "no-unix", "no_sysv_shm": not (self.own_mounts or launch.needs_sysv_shm)}
+                inner["seccomp"] = "base" if self.own_mounts else "no-unix"
+                inner["no_sysv_shm"] = not (self.own_mounts or launch.needs_sysv_shm)
             case SandboxLevel.UID:
                 inner["scoped"] = self.scoped
-                inner["seccomp"] = "base" if closed else "no-unix"
+                inner["seccomp"] = "base" if closed or (self.scoped and self.own_mounts) else "no-unix"
             case SandboxLevel.NONE:
                 del inner["seccomp"], inner["drop_capabilities"]
         if self.rung is SandboxLevel.LANDLOCK or self.landlocks_files:

@@ -332,11 +332,15 @@ for _ in range(2):
     assert [line for line in log_of(launch) if WRONG_PORT in line] == [f"{WRONG_PORT}3000, but must listen on $PORT"]
 
 
-async def test_a_supervised_app_connects_to_its_own_unix_sockets_and_no_others(home: Path) -> None:
-    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
+@pytest.mark.parametrize("supervised", [True, False])
+@every_level
+async def test_an_app_connects_to_its_own_unix_sockets_and_no_others(
+    which: SandboxLevel, supervised: bool, home: Path
+) -> None:
+    sandbox = await with_mounts(which, home)
     if not sandbox.scoped:
         missing_in_kernel("this kernel's Landlock has no scopes")
-    sandbox = replace(sandbox, supervised=True, own_network=False)
+    sandbox = replace(sandbox, supervised=supervised, own_network=False)
     outside, abstract = str(home / "outside.sock"), f"\0test-{secrets.token_hex(8)}"
     code = f"""
 import multiprocessing
@@ -345,6 +349,7 @@ with multiprocessing.Manager() as manager:
 own = socket.create_server("own.sock", family=socket.AF_UNIX)
 os.symlink({outside!r}, "link.sock")
 others = [{outside!r}, "link.sock", "../" * 8 + {outside!r}, "/proc/self/root" + {outside!r}, {abstract!r}]
+others += [f"/proc/{{pid}}/root" + {outside!r} for pid in (os.getppid(), {os.getpid()})]
 def reaches(path):
     return socket.socket(socket.AF_UNIX).connect_ex(path) == 0
 tell(shared=shared, own=reaches("own.sock"), others=list(filter(reaches, others)))
@@ -353,4 +358,5 @@ tell(shared=shared, own=reaches("own.sock"), others=list(filter(reaches, others)
         socket.create_server(outside, family=socket.AF_UNIX),
         socket.create_server(abstract, family=socket.AF_UNIX),
     ):
+        Path(outside).chmod(0o777)
         assert await result_of(sandbox, app(sandbox, home, code)) == {"shared": [1, 2], "own": True, "others": []}

@@ -36,7 +36,8 @@ UNUSED_COMPRESSORS = ("bz2", "lzma", "compression.zstd")
 def enable_lean_imports() -> None:
     """Free what is unused in the modules that are loaded, and in all that are imported later."""
     for module in list(sys.modules.values()):
-        _trim(module)
+        if type(module) is type(sys):  # cffi, for one, puts other objects there
+            _trim(module)
     loaders = (
         (machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES),
         (_TrimmingLoader, machinery.SOURCE_SUFFIXES),

@@ -8,6 +8,7 @@ import gc
 import inspect
 import os
 import signal
+import zoneinfo
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -47,6 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    zoneinfo.reset_tzpath(["/usr/share/zoneinfo"])  # as PostgreSQL reads; a portable Python's own zones can differ
     if config.getoption("--full-size"):
         os.environ[tiers.FULL_SIZE] = "1"
     tier, is_worker = config.getoption("--tier"), hasattr(config, "workerinput")

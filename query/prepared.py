@@ -21,6 +21,8 @@ class ResultColumn:
     typmod: int = -1
     table: int = 0  # whose column it is, if it is one
     number: int = 0
+    collation: str = ""  # for procedural code, like `fields`; see `Output`
+    fields: tuple[tuple[str, int, int, str], ...] = ()
 
 
 class Prepared(Protocol):

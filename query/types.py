@@ -164,5 +164,18 @@ ARRAY_OF = _Related(_ARRAYS, ENUMS, ENUM_ARRAYS)
 
 ELEMENT_OF = _Related({array: element for element, array in _ARRAYS.items()}, ENUM_ARRAYS, ENUMS)
 
+NAME_TYPES = frozenset((NAME, ARRAY_OF[NAME]))
+"""The types whose own collation is "C"."""
+
 NAMES_OBJECTS = frozenset((*REFERENCES, *(ARRAY_OF[type_] for type_ in REFERENCES if type_ in ARRAY_OF), RECORD))
 """The text of such a value may depend on the session that writes it: a record can have anything in it."""
+
+
+def collation_for(type_: int, declared: str) -> str:
+    """Return the collation of a value of this type, given the declared one or "" for none.
+
+    The database's collation is "", except for a `name`, where it is "default".
+    """
+    if type_ in NAME_TYPES:
+        return declared or "C"
+    return "" if declared == "default" else declared

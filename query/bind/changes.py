@@ -319,7 +319,7 @@ class ChangeBinder(UpdatableViewBinder):
             items: Sequence[Bound | None] = [
                 value
                 for item in written.value.items
-                for value in ((None,) if isinstance(item, tree.Default) else self._items(item, scope))
+                for value in ((None,) if isinstance(item, tree.Default) else self._items(item, scope).items)
             ]
         elif isinstance(written.value, tree.SubQuery) and not written.value.exists:
             items = self._each_column(self.query(written.value.query, scope))

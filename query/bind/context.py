@@ -95,7 +95,7 @@ class Context:
     """By identity: constants that PostgreSQL computes no sooner than a row wants them (`folding.STABLE`)."""
 
     has_collations: bool = False
-    """Whether a column in scope may have a collation other than the default."""
+    """Whether a column in scope or an expression may have a collation other than the default."""
     collations: dict[int, Collation] = field(default_factory=dict)
     """The expressions with a COLLATE clause or a collation other than the default, by the identity of their trees."""
 

@@ -32,7 +32,7 @@ def _expanded(item: tree.Expression, bind: Bind, scope: Scope) -> Iterator[tree.
     if row is None:
         yield item
         return
-    names = [name for name, _, _ in fields_of(bind(row, scope))]
+    names = [name for name, *_ in fields_of(bind(row, scope))]
     if not names or len(set(names)) < len(names):
         raise unsupported("expanding this expression with .*", position=item.at + 1)
     yield from (tree.Field(row, name, item.at) for name in names)

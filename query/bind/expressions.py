@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from query.bind.array_casts import as_vector, each_cast, with_cast_items
 from query.bind.char_padding import PADDED, evened, width_of
 from query.bind.coercions import common_typmod, located
-from query.bind.collations import collated, note_collation
+from query.bind.collations import collated, collation_of, note_cast, note_collation, note_implicit
 from query.bind.context import refuse_row_type
 from query.bind.equalities import Equalities
 from query.bind.extension_calls import operator_called
@@ -37,6 +37,7 @@ from query.bound.bound import (
     RowOf,
 )
 from query.bound.bound_parts import refuse_swollen
+from query.bound.routine_calls import Field
 from query.bound.volatile import once
 from query.context import interrupts
 from query.errors import SqlError, unsupported
@@ -45,7 +46,23 @@ from query.resolution.casts import Context as Occasion
 from query.resolution.casts import cast_refusal, common_type
 from query.resolution.operators import Operator, find_operator
 from query.resolution.types import array_of, format_type, read_type, type_of
-from query.types import ARRAY_OF, BOOL, CHAR, INT2, INT4, INT8, JSONB, NAME, NUMERIC, RECORD, TEXT, UNKNOWN, VARCHAR
+from query.types import (
+    ARRAY_OF,
+    BOOL,
+    CHAR,
+    INT2,
+    INT4,
+    INT8,
+    JSONB,
+    NAME,
+    NAME_TYPES,
+    NUMERIC,
+    RECORD,
+    TEXT,
+    UNKNOWN,
+    VARCHAR,
+    collation_for,
+)
 from query.values.array_form import DIMENSIONS_MAX
 from query.values.codecs import codec_of
 
@@ -93,7 +110,8 @@ class Expressions(Equalities):
                 value = self._case(found, scope)
             case _:
                 value = self._tested(found, scope)
-        if self.context.has_collations or self.context.variables is not None or isinstance(found, tree.Collate):
+        may_inherit = self.context.has_collations or self.context.variables is not None
+        if may_inherit or value.type in NAME_TYPES or isinstance(found, tree.Collate):
             note_collation(found, value, scope, self.context)
         return value
 
@@ -120,7 +138,9 @@ class Expressions(Equalities):
             case tree.Array():
                 return self._array(found, scope)
             case tree.Row():
-                return RowOf(RECORD, tuple(item for each in found.items for item in self._items(each, scope)))
+                parts = [self._items(each, scope) for each in found.items]
+                items = tuple(item for part in parts for item in part.items)
+                return RowOf(RECORD, items, collations=tuple(each[3] for part in parts for each in fields_of(part)))
             case tree.Subscript():
                 return self._subscript(found, scope)
             case tree.Collate():
@@ -175,9 +195,9 @@ class Expressions(Equalities):
     def _record(self, relation: Relation) -> RowOf:
         values = tuple(column.value for column in relation.columns)
         sources = {value.source if isinstance(value, ColumnOf) else 0 for value in values}
-        return RowOf(
-            RECORD, values, tuple(column.name for column in relation.columns), sources.pop() if len(sources) == 1 else 0
-        )
+        names = tuple(column.name for column in relation.columns)
+        collations = tuple(column.output.collation for column in relation.columns)
+        return RowOf(RECORD, values, names, sources.pop() if len(sources) == 1 else 0, collations=collations)
 
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
         if found.name == "*":
@@ -193,9 +213,10 @@ class Expressions(Equalities):
         if place is None:
             what = f'could not identify column "{found.name}" in record data type'
             raise SqlError("42703", what, position=found.at + 1)
+        note_implicit(found, collation_for(known[place][1], known[place][3]), self.context)
         return (operand if isinstance(operand, RowOf) else taken_apart(operand, known)).items[place]
 
-    def _fields(self, found: tree.Expression, scope: Scope) -> tuple[tuple[str, int, int], ...]:
+    def _fields(self, found: tree.Expression, scope: Scope) -> tuple[Field, ...]:
         """Of the records that a query in FROM has in one of its columns."""
         if not isinstance(found, tree.Name):
             return ()
@@ -296,13 +317,15 @@ class Expressions(Equalities):
         pairs = [self._compared("=", operand, item, found.at) for item in items]
         return pairs[0] if len(pairs) == 1 else Logic("or", tuple(pairs))
 
-    def _items(self, written: tree.Expression, scope: Scope) -> Sequence[Bound]:
+    def _items(self, written: tree.Expression, scope: Scope) -> RowOf:
         """What stands in ROW(…): of `v.*` all columns, each by itself."""
         if isinstance(written, tree.Field) and written.name == "*":
-            return self.expanded(written, scope).items
+            return self.expanded(written, scope)
         value = self.bind_for_fields(written, scope)
         is_whole = isinstance(written, tree.Name) and written.parts[-1] == "*"
-        return value.items if is_whole and isinstance(value, RowOf) else (value,)
+        if is_whole and isinstance(value, RowOf):
+            return value
+        return RowOf(RECORD, (value,), collations=(collation_of(written, value.type, self.context),))
 
     def expanded(self, found: tree.Field, scope: Scope) -> RowOf:
         """Bind `(value).*` or `$1.*` where it stands for a list of fields."""
@@ -392,6 +415,7 @@ class Expressions(Equalities):
             operand = as_vector(self._array(written, scope, type_), type_)
         else:
             operand = self.bind(written, scope)
+        note_cast(found.operand, operand.type, type_, self.context)
         # What a literal cannot be is the literal's fault.
         with located(found.operand.at if isinstance(found.operand, tree.Literal) else found.at):
             cast = self.cast(operand, type_, Occasion.EXPLICIT, typmod=typmod)

@@ -11,13 +11,13 @@ from dataclasses import replace
 from query.bind.calls import nulls_first
 from query.bind.char_padding import PADDED, with_blanks
 from query.bind.coercions import common_typmod, located
-from query.bind.collations import collation_of
+from query.bind.collations import collation_of, common_collation
 from query.bind.expanded_values import expanded_values
 from query.bind.folding import refuse_failing
 from query.bind.grouping import Grouping
 from query.bind.locking import with_locks
 from query.bind.name_hints import missing_relation
-from query.bind.records import fields_of
+from query.bind.records import fields_of, outputs_of
 from query.bind.recursion import explained, in_order, no_aggregates, speaks_of
 from query.bind.result_names import name_of
 from query.bind.scope import Clause, Scope, VisibleColumn, VisibleCte
@@ -170,8 +170,8 @@ class Binder(Sources, Grouping):
         for place, column in enumerate(zip(*rows, strict=True), 1):
             type_, values = self.alike(column, "VALUES", written.at)
             columns.append(values)
-            collations = (collation_of(row[place - 1], self.context) for row in expanded)
-            collation = max(collations) if self.context.has_collations else ""
+            collations = (collation_of(row[place - 1], type_, self.context) for row in expanded)
+            collation = common_collation(type_, collations) if self.context.has_collations else ""
             outputs.append(Output(f"column{place}", type_, common_typmod(values), collation=collation))
         return BoundQuery(BoundValues(tuple(zip(*columns, strict=True))), tuple(outputs))
 
@@ -196,7 +196,7 @@ class Binder(Sources, Grouping):
                 one.name,
                 type_,
                 one.typmod if one.typmod == other.typmod and one.type == other.type else -1,
-                collation=one.collation or other.collation,
+                collation=common_collation(type_, (one.collation, other.collation)),
             )
             for one, other, type_ in zip(left.outputs, right.outputs, types, strict=True)
         )
@@ -315,13 +315,14 @@ class Binder(Sources, Grouping):
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
                 row = self.expanded(each.expression, scope)
                 targets += row.items
-                outputs += [Output(*field) for field in fields_of(row)]
+                outputs += outputs_of(fields_of(row))
                 continue
             value = self.bind(each.expression, scope)
             if resolves:
                 value = self.known(value)
             targets.append(value)
             outputs.append(self._output(each, value, scope))
+        self.context.has_collations |= any(each.collation for each in outputs)
         return targets, outputs
 
     def _all_columns(self, name: tree.Name, scope: Scope) -> Sequence[VisibleColumn]:
@@ -343,7 +344,7 @@ class Binder(Sources, Grouping):
             found = scope.column_of(qualifiers[-1], last, 0) if qualifiers else scope.column(last, 0)
             if found is not None:
                 return replace(found.output, name=name)
-        collation = collation_of(written.expression, self.context)
+        collation = collation_of(written.expression, value.type, self.context)
         return Output(name, value.type, value.typmod, fields=fields_of(value), collation=collation)
 
     def _order(

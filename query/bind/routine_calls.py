@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from query.bind.char_padding import with_blanks
 from query.bind.coercions import located
-from query.bind.collations import input_collation
+from query.bind.collations import call_collation, is_collatable
 from query.bind.context import STORED_CLAUSES, Context
 from query.bind.extension_calls import extensions_for, function_called
+from query.bind.records import outputs_of, row_of
 from query.bind.scope import Clause, Scope
 from query.bound.bound import Apply, ArrayOfItems, Bound, ColumnOf, FunctionScan, Output, RowOf
 from query.bound.bound_parts import all_parts
@@ -91,7 +92,7 @@ def resolve_call(
             raise SqlError("0A000", "trigger functions can only be called as triggers")
         values = _arguments(binder, match, arguments, call.at)
         shape = shape_for(context.catalog, function, tuple(each.type for each in values))
-    shape = replace(shape, collation=input_collation(call, context))
+    shape = replace(shape, collation=call_collation(call, given, shape.arguments, context))
     context.privileges.add((function.oid, "X", 0))  # a view does not lend its owner's privilege
     if not context.owner:
         context.called[call.at, call.name] = context.catalog.schema_of(function).name
@@ -133,8 +134,8 @@ def _as_rows(routine: RoutineCall, scope: Scope, at: int) -> Bound:
     found = add(ROWS_CALL, routine.row_arguments(columns), [each[1] for each in columns] or [routine.shape.result], at)
     if not columns:
         return found[0]
-    items = tuple(replace(item, typmod=typmod) for item, (_, _, typmod) in zip(found, columns, strict=True))
-    return RowOf(RECORD, items, tuple(name for name, _, _ in columns))
+    items = tuple(replace(item, typmod=typmod) for item, (_, _, typmod, _) in zip(found, columns, strict=True))
+    return row_of(items, columns)
 
 
 def as_scan(
@@ -151,12 +152,14 @@ def as_scan(
             what = f"a column definition list is redundant for a function {kind}"
             raise SqlError("42601", what, position=alias.types[0].at + 1)
         types = map(binder.type_named, alias.types)
-        columns = tuple((name, *type_) for name, type_ in zip(alias.columns, types, strict=True))
+        columns = tuple((name, *type_, "") for name, type_ in zip(alias.columns, types, strict=True))
     elif shape.result == RECORD and not columns:
         what = 'a column definition list is required for functions returning "record"'
         raise SqlError("42601", what, position=call.at + 1)
     name = routine.column_name or (alias.name if alias is not None and alias.name else call.name[-1])
-    outputs = [Output(*column) for column in columns] or [Output(name, shape.result)]
+    collation = shape.collation if is_collatable(shape.result) else ""
+    outputs = outputs_of(columns or [(name, shape.result, -1, collation)])
+    binder.context.has_collations |= any(each.collation for each in outputs)
     if len(declared := routine.function.outputs) > 1:
         pairs = zip(outputs, declared, strict=True)
         outputs = [replace(each, fields=row_fields(binder.context.catalog, out.type)) for each, out in pairs]

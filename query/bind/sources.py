@@ -36,7 +36,7 @@ from query.parse import tree
 from query.parse.statement import parse
 from query.resolution.system_tables import OF_A_SEQUENCE, SEQUENCE, YIELDING_VIEWS, columns_of, system_table_named
 from query.resolution.types import type_of
-from query.types import INT8, OID, RECORD, TID
+from query.types import INT8, OID, RECORD, TID, collation_for
 
 
 class Sources(FunctionSources):
@@ -116,8 +116,8 @@ class Sources(FunctionSources):
             if column.is_visible:
                 value = ColumnOf(column.type, source, column.number, column.typmod, column.not_null)
                 output = Output(column.name, column.type, column.typmod, table.oid, column.number, column.not_null)
-                if column.collation:
-                    self.context.has_collations, output = True, replace(output, collation=column.collation)
+                if collation := collation_for(column.type, column.collation):
+                    self.context.has_collations, output = True, replace(output, collation=collation)
                 columns.append(VisibleColumn(column.name, value, output))
         known = aliased(tuple(columns), alias, table.name, schema, at)
         number = VisibleColumn("tableoid", Constant(OID, table.oid), Output("tableoid", OID, table=table.oid))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from query.bind import records
 from query.bind.context import STORED_CLAUSES
 from query.bind.scope import Relation, Scope, VisibleColumn
-from query.bound.bound import Bound, Constant, Input, Output, RowOf
+from query.bound.bound import Bound, Constant, Input, RowOf
 from query.errors import SqlError
 from query.parse import tree
 from query.routines.host import Datum, Variables
@@ -88,10 +89,8 @@ class VariableBinder:
         row = self.name(found, scope, is_expanded=True)
         if not isinstance(row, RowOf):
             return None
-        pairs = zip(row.names, row.items, strict=True)
-        return Relation(
-            "", "", tuple(VisibleColumn(name, item, Output(name, item.type, item.typmod)) for name, item in pairs)
-        )
+        pairs = zip(row.items, records.outputs_of(records.fields_of(row)), strict=True)
+        return Relation("", "", tuple(VisibleColumn(output.name, item, output) for item, output in pairs))
 
     def meant_by(self, found: tree.Name | tree.Parameter) -> Datum | None:
         """Return the variable that a bound reference means, or None if it means a column."""
@@ -114,7 +113,8 @@ class VariableBinder:
         if datum.type == UNKNOWN:
             return Constant(UNKNOWN, datum.value)
         if (fields := fields_of(datum)) is not None:
-            return RowOf(RECORD, tuple(self._inputs(field) for _, field in fields), tuple(name for name, _ in fields))
+            items, names = tuple(self._inputs(field) for _, field in fields), tuple(name for name, _ in fields)
+            return RowOf(RECORD, items, names, collations=tuple(field.collation for _, field in fields))
         self.types.append(datum.type)
         return Input(datum.type, len(self.types), datum.typmod)
 

@@ -238,6 +238,7 @@ class RowOf:
     names: tuple[str, ...] = ()  # f1, f2 … without
     source: int = 0  # the relation whose row it is
     typmod: int = -1
+    collations: tuple[str, ...] = ()  # of the items, if they are known
 
 
 @dataclass(frozen=True, slots=True)
@@ -427,7 +428,7 @@ class Output:
     table: int = 0  # whose column it is, if it is one
     column: int = 0
     not_null: bool = False
-    fields: tuple[tuple[str, int, int], ...] = ()  # names, types and modifiers, of a record whose fields are known
+    fields: tuple[tuple[str, int, int, str], ...] = ()  # each `Field` of a record, if they are known
     collation: str = ""  # as in `Column`
 
 

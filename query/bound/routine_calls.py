@@ -22,8 +22,8 @@ CALLS = frozenset((STABLE_CALL, VOLATILE_CALL, ROWS_CALL, DEFERRED_CALL))
 IN_SQLITE = "pg_routine_"
 """The prefix of their names in SQLite."""
 
-Field = tuple[str, int, int]
-"""A name, a type and its modifier."""
+Field = tuple[str, int, int, str]
+"""A name, a type, its modifier and a collation."""
 
 
 @dataclass(frozen=True, slots=True)

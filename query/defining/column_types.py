@@ -49,7 +49,7 @@ def set_types(draft: Draft, table: Table, actions: Sequence[SetType]) -> None:
         _check_default(draft, table, column, type_)
         _check_unused(draft, table, column)
         canonical = column.canonical or not isinstance(table, ShardedTable)
-        collation = kept_collation("".join(action.collation[-1:]))
+        collation = kept_collation("".join(action.collation[-1:]), type_)
         changed = with_column(
             changed, replace(column, type=type_, typmod=typmod, canonical=canonical, collation=collation)
         )

@@ -23,7 +23,7 @@ from query.parse.written_queries import QueryWriter
 from query.resolution.casts import Context as Occasion
 from query.resolution.casts import find_cast
 from query.resolution.types import format_type, read_type, type_of
-from query.types import BOOL, INT2, INT4, INT8, INTERVAL, UNKNOWN
+from query.types import BOOL, INT2, INT4, INT8, INTERVAL, UNKNOWN, collation_for
 from query.values.codecs import codec_of
 
 SERIALS = {"smallserial": INT2, "serial2": INT2, "serial": INT4, "serial4": INT4, "bigserial": INT8, "serial8": INT8}
@@ -96,13 +96,16 @@ def new_column(draft: Draft, number: int, clause: ColumnClause) -> Column:
     if is_filled and clause.not_null is False:
         what = f'conflicting NULL/NOT NULL declarations for column "{clause.name}"'
         raise SqlError("42601", what, position=clause.at + 1)
-    collation = kept_collation("".join(clause.collation[-1:]))
+    collation = kept_collation("".join(clause.collation[-1:]), type_)
     return Column(number, clause.name, type_, typmod, bool(clause.not_null) or is_filled, collation=collation)
 
 
-def kept_collation(name: str) -> str:
+def kept_collation(name: str, type_: int) -> str:
     """Return a column's collation as the catalog keeps it. The previous release accepts one, but cannot store it."""
-    return name if name in OF_ASCII and GATE.allows(COLLATIONS_LEVEL) else ""
+    if not name or not GATE.allows(COLLATIONS_LEVEL):
+        return ""
+    kept = collation_for(type_, name if name in OF_ASCII else "default")
+    return "" if kept == collation_for(type_, "") else kept
 
 
 def check_collation(name: Names, type_: int) -> None:

@@ -237,7 +237,9 @@ def create_table_as(draft: Draft, statement: CreateTableAs) -> str:
             raise SqlError("42701", f'column "{name}" specified more than once')
         type_ = TEXT if output.type == UNKNOWN else output.type
         check_storable(name, type_)
-        column = Column(len(table.columns) + 1, name, type_, output.typmod, collation=kept_collation(output.collation))
+        column = Column(
+            len(table.columns) + 1, name, type_, output.typmod, collation=kept_collation(output.collation, type_)
+        )
         table = with_column(table, column)
     shard_new_table(draft, with_required_key(table, statement.sharding), statement.sharding)
     if statement.with_data:

@@ -87,7 +87,7 @@ def _columns(statement: CreateView, outputs: Sequence[Output]) -> tuple[ViewColu
         type_ = TEXT if output.type == UNKNOWN else output.type
         if type_of(type_).kind == "p":
             raise SqlError("42P16", f'column "{name}" has pseudo-type {format_type(type_)}')
-        found.append(ViewColumn(name, type_, output.typmod, collation=kept_collation(output.collation)))
+        found.append(ViewColumn(name, type_, output.typmod, collation=kept_collation(output.collation, type_)))
     return tuple(found)
 
 

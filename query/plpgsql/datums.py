@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from query.bind.context import Context
@@ -15,7 +16,8 @@ from query.plpgsql.tree import CopiedType
 from query.prepared import ResultColumn, Row
 from query.resolution.types import type_named
 from query.routines.host import Datum, Host
-from query.types import BPCHAR, RECORD, TEXT, UNKNOWN, Value
+from query.routines.rows import column_datum
+from query.types import BPCHAR, RECORD, TEXT, UNKNOWN, Value, collation_for
 from query.values import record_form
 from query.values.codecs import codec_of
 
@@ -79,7 +81,7 @@ def _copied_type(written: CopiedType, context: Context) -> Declared:
         return row_type(relation)
     for name, column in row_type(relation).fields or () if isinstance(relation, Table | View) else ():
         if name == written.parts[-1]:
-            return Declared(column.type, column.typmod, collation=column.collation)
+            return Declared(column.type, column.typmod, collation=collation_for(column.type, column.collation))
     raise SqlError("42601", f'invalid type name "{".".join(written.parts)}%TYPE"')
 
 
@@ -87,13 +89,14 @@ def row_datum(columns: Sequence[ResultColumn], row: Row | None) -> Datum:
     """Return a result row as one value. Without a row, every field is NULL."""
     values = row if row is not None else (None,) * len(columns)
     pairs = zip(columns, values, strict=True)
-    return Datum(RECORD, None, fields=tuple((each.name, Datum(each.type, value, each.typmod)) for each, value in pairs))
+    return Datum(RECORD, None, fields=tuple((each.name, column_datum(each, value)) for each, value in pairs))
 
 
 def filled(shape: Fields, values: Sequence[Value]) -> Datum:
     """Return a row with these fields and values."""
     pairs = zip(shape, values, strict=True)
-    return Datum(RECORD, None, fields=tuple((name, Datum(one.type, value, one.typmod)) for (name, one), value in pairs))
+    fields = ((name, Datum(one.type, value, one.typmod, collation=one.collation)) for (name, one), value in pairs)
+    return Datum(RECORD, None, fields=tuple(fields))
 
 
 def fields_of(datum: Datum) -> Fields | None:
@@ -145,5 +148,14 @@ async def converted(host: Host, datum: Datum, to: Declared) -> Datum:
         return Datum(RECORD, None, fields=given)
     fields = list(to.fields)
     for place, ((name, column), (_, each)) in enumerate(zip(to.fields, given, strict=False)):
-        fields[place] = name, await converted(host, each, Declared(column.type, column.typmod))
+        fields[place] = name, await converted_field(host, each, column)
     return Datum(RECORD, None, fields=tuple(fields))
+
+
+async def converted_field(host: Host, datum: Datum, field: Datum) -> Datum:
+    """Convert a value that is assigned to a row's field, which keeps its type and its collation."""
+    return with_collation(await converted(host, datum, Declared(field.type, field.typmod)), field.collation)
+
+
+def with_collation(datum: Datum, collation: str) -> Datum:
+    return datum if datum.collation == collation else replace(datum, collation=collation)

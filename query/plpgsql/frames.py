@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 
 from query.errors import SqlError, unsupported
 from query.functions.arrays import set_element
 from query.plpgsql import tree
-from query.plpgsql.datums import NULL_ROW, NULL_TEXT, Declared, Fields, converted, fields_of, text_of
+from query.plpgsql.datums import (
+    NULL_ROW,
+    NULL_TEXT,
+    Declared,
+    Fields,
+    converted,
+    converted_field,
+    fields_of,
+    text_of,
+    with_collation,
+)
 from query.resolution.types import format_type, type_of
 from query.routines.host import Datum, Host, Result
-from query.types import BOOL, INT4, JSONB, RECORD, Value
+from query.types import BOOL, INT4, JSONB, RECORD, Value, collation_for
 from query.values.array_form import DIMENSIONS_MAX
 
 BOOLEAN, INTEGER = Declared(BOOL), Declared(INT4)
@@ -98,14 +107,10 @@ class Frame:
         place = self._field_place(variable, field)
         return self.fields(variable)[place][1]
 
-    def read_collated(self, variable: tree.Variable, field: str = "") -> Datum:
-        """Read a variable or field for a SQL statement, with the collation of its declaration."""
-        found, declared = self.read(variable, field), self.types[variable.slot]
-        if not field:
-            collation = self.collation or declared.collation
-        else:
-            collation = declared.fields[self._field_place(variable, field)][1].collation if declared.fields else ""
-        return found if found.collation == collation else replace(found, collation=collation)
+    def read_collated(self, variable: tree.Variable) -> Datum:
+        """Read a variable for a SQL statement, with the collation of its declaration or of the function's arguments."""
+        found, declared = self.values[variable.slot], self.types[variable.slot]
+        return with_collation(found, collation_for(found.type, declared.collation or self.collation))
 
     async def assign(self, target: tree.Target, value: Datum) -> None:
         variable, slot = target.variable, target.variable.slot
@@ -114,8 +119,7 @@ class Frame:
         if target.field:
             place = self._field_place(variable, target.field)
             fields = list(self.fields(variable))
-            before = fields[place][1]
-            fields[place] = target.field, await converted(self.host, value, Declared(before.type, before.typmod))
+            fields[place] = target.field, await converted_field(self.host, value, fields[place][1])
             self.values[slot] = Datum(RECORD, None, fields=tuple(fields))
             return
         value = await converted(self.host, value, self.types[slot])
@@ -215,7 +219,7 @@ class VisibleVariables:
             return None
         if rest == ("*",):
             return Datum(NULL_ROW.type, None, fields=frame.fields(variable))
-        return frame.read_collated(variable, rest[0])
+        return frame.read(variable, rest[0])
 
 
 class UsingValues:

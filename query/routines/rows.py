@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from query.bind.variables import fields_of
 from query.bound.routine_calls import Field
 from query.errors import SqlError
+from query.prepared import ResultColumn
 from query.routines.host import Datum, Host
 from query.types import BPCHAR, RECORD, Value
-from query.values.record_form import pack
+from query.values.record_form import pack, unpack
 
 
 def packed(datum: Datum) -> Value:
@@ -28,9 +29,15 @@ def _in_record(datum: Datum) -> Value:
 def row_datum(columns: Sequence[Field], values: Sequence[Value]) -> Datum:
     """Make a row of these values."""
     pairs = zip(columns, values, strict=True)
-    return Datum(
-        RECORD, None, fields=tuple((name, Datum(type_, each, typmod)) for (name, type_, typmod), each in pairs)
-    )
+    fields = ((name, Datum(type_, each, typmod, collation=own)) for (name, type_, typmod, own), each in pairs)
+    return Datum(RECORD, None, fields=tuple(fields))
+
+
+def column_datum(column: ResultColumn, value: Value) -> Datum:
+    """Return a value of a result column. A record is unpacked if its fields have collations, which it cannot hold."""
+    if value is not None and any(collation for *_, collation in column.fields):
+        return row_datum(column.fields, unpack(value)[1])
+    return Datum(column.type, value, column.typmod, collation=column.collation)
 
 
 async def converted_row(host: Host, row: Datum, columns: Sequence[Field], mismatch: SqlError) -> tuple[Value, ...]:
@@ -41,4 +48,4 @@ async def converted_row(host: Host, row: Datum, columns: Sequence[Field], mismat
     if len(fields) != len(columns):
         raise mismatch
     pairs = zip(fields, columns, strict=True)
-    return tuple([await host.convert(field, type_, typmod) for (_, field), (_, type_, typmod) in pairs])
+    return tuple([await host.convert(field, type_, typmod) for (_, field), (_, type_, typmod, _) in pairs])

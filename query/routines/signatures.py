@@ -31,11 +31,10 @@ def row_fields(catalog: Catalog, declared: int) -> tuple[Field, ...]:
         return ()
     relation = catalog.find(declared - ROW_TYPE)
     if isinstance(relation, Table):
-        return tuple(
-            (each.name, each.type, each.typmod) for each in relation.columns if not (each.dropped or each.hidden)
-        )
+        columns = (each for each in relation.columns if not (each.dropped or each.hidden))
+        return tuple((each.name, each.type, each.typmod, each.collation) for each in columns)
     if isinstance(relation, View):
-        return tuple((each.name, each.type, each.typmod) for each in relation.columns)
+        return tuple((each.name, each.type, each.typmod, each.collation) for each in relation.columns)
     raise SqlError("42704", f"type with OID {declared} does not exist")
 
 
@@ -44,7 +43,9 @@ def result_fields(catalog: Catalog, function: Function) -> tuple[Field, ...]:
     outputs = function.outputs
     if len(outputs) < 2:
         return row_fields(catalog, function.returns)
-    return tuple((each.name or f"column{place}", value_type(each.type), -1) for place, each in enumerate(outputs, 1))
+    return tuple(
+        (each.name or f"column{place}", value_type(each.type), -1, "") for place, each in enumerate(outputs, 1)
+    )
 
 
 def specialized(function: Function, arguments: tuple[int, ...]) -> Function:

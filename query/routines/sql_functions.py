@@ -68,7 +68,7 @@ async def run_sql_function(host: Host, function: Function, arguments: Sequence[D
         return []
     columns = result_fields(host.catalog, function)
     _check_result(host.context(), function, result.columns, columns)
-    given = [(each.name, each.type, each.typmod) for each in result.columns or ()]
+    given = [(each.name, each.type, each.typmod, each.collation) for each in result.columns or ()]
     return [await _result_row(host, function, given, row, columns) for row in result.rows]
 
 
@@ -139,7 +139,7 @@ def _mismatch(function: Function, given: Sequence[int] | None, columns: Sequence
         return "" if _assigns(given[0], function.returns) else f"Actual return type is {format_type(given[0])}."
     if not columns or list(given) == [RECORD]:
         return ""
-    for number, (has, (_, wanted, _)) in enumerate(zip(given, columns, strict=False), 1):
+    for number, (has, (_, wanted, *_)) in enumerate(zip(given, columns, strict=False), 1):
         if not _assigns(has, wanted):
             return f"Final statement returns {format_type(has)} instead of {format_type(wanted)} at column {number}."
     if len(given) != len(columns):

@@ -43,7 +43,7 @@ USUAL: Record = {"relpersistence": "p", "relispopulated": 1, "relreplident": "n"
 OF_INDEXES: Record = {"relpages": 1, "reltuples": 0.0}
 """As PostgreSQL has it of one whose table nobody has analysed."""
 
-COLLATION_OIDS = {"C": 950, "POSIX": 951, "ucs_basic": 12340}
+COLLATION_OIDS = {"default": 100, "C": 950, "POSIX": 951, "ucs_basic": 12340}
 
 USUAL_ATTRIBUTE: Record = {"attstattarget": -1, "attcacheoff": -1, "attislocal": 1}
 

@@ -168,7 +168,7 @@ def described_type(seen: CatalogContext, type_: int, typmod: int) -> Record:
 
 def _column(seen: CatalogContext, name: str, number: int, type_: int, typmod: int = -1, collation: str = "") -> Record:
     found = described_type(seen, type_, typmod)
-    if collation:
+    if (collation := types.collation_for(type_, collation)) not in ("", "default"):
         found |= {
             "collation_catalog": seen.database.name,
             "collation_schema": "pg_catalog",

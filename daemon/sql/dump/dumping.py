@@ -66,7 +66,7 @@ LEFT JOIN pg_catalog.pg_depend d ON d.objid = s.seqrelid AND d.refobjsubid > 0 A
 LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
 ORDER BY s.seqrelid::regclass::text"""
 
-KEPT_COLLATIONS = "('C', 'POSIX', 'ucs_basic')"
+KEPT_COLLATIONS = "('C', 'POSIX', 'ucs_basic', 'default')"
 
 COLUMNS = f"""\
 SELECT quote_ident(a.attname),
@@ -74,7 +74,7 @@ SELECT quote_ident(a.attname),
     a.attnotnull, a.attidentity, a.attgenerated, pg_get_expr(d.adbin, d.adrelid)
 FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 LEFT JOIN pg_catalog.pg_collation c ON c.oid = a.attcollation AND c.collname IN {KEPT_COLLATIONS}
-    AND a.atttypid NOT IN ('name'::regtype, 'name[]'::regtype)
+    AND c.oid <> (SELECT t.typcollation FROM pg_catalog.pg_type t WHERE t.oid = a.atttypid)
 WHERE a.attrelid = {{}} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum"""
 
 CONSTRAINTS = """\

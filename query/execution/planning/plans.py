@@ -372,7 +372,8 @@ def _written_query(query: BoundQuery, catalog: Catalog) -> EmittedQuery:
 def result_columns(outputs: Sequence[Output]) -> tuple[ResultColumn, ...]:
     """Convert a query's outputs to the column descriptions that clients receive."""
     return tuple(
-        ResultColumn(output.name, output.type, output.typmod, output.table, output.column) for output in outputs
+        ResultColumn(each.name, each.type, each.typmod, each.table, each.column, each.collation, each.fields)
+        for each in outputs
     )
 
 

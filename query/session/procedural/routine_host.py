@@ -29,7 +29,7 @@ from query.parse.routine_tree import Do
 from query.prepared import Execution, Row
 from query.routines.host import Datum, Result, Variables
 from query.routines.invoking import Returned, invoke
-from query.routines.rows import converted_row, packed, row_datum
+from query.routines.rows import column_datum, converted_row, packed, row_datum
 from query.routines.signatures import row_fields
 from query.routines.sql_functions import statements_of
 from query.session.config.modes import take_modes
@@ -213,7 +213,7 @@ class RoutineHost:
         if len(result.rows) > 1:
             raise SqlError("21000", "query returned more than one row")
         (column,) = result.columns
-        return Datum(column.type, result.rows[0][0] if result.rows else None, column.typmod)
+        return column_datum(column, result.rows[0][0] if result.rows else None)
 
     async def convert(self, datum: Datum, type_: int, typmod: int = -1) -> Value:
         value = packed(datum)

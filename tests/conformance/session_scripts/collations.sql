@@ -46,3 +46,65 @@ create function in_sql(x text) returns text language sql as 'select upper(x) || 
 create function in_plpgsql(x text) returns text language plpgsql as $$ declare y text := 'è'; begin return upper(x) || upper(y); end $$;
 create function typed() returns text language plpgsql as $$ declare x t.c%type := 'é'; r t%rowtype; begin select * into r from t where id = 1; return upper(x) || upper(r.c) || lower(r.d); end $$;
 select in_sql(p), in_sql('é'), in_plpgsql(p), in_plpgsql('é'), typed() from t order by id;
+
+-- A name has the collation "C", unless it is made from a text or is declared with another.
+create table named (id int primary key, n name, o name collate "default", a name[], d text);
+insert into named values (1, 'éa', 'éa', '{éa}', 'éa');
+select upper(n), upper(o), upper(a[1]), upper(n::text), upper(n || d), upper(o || d), upper(d::name), upper(n collate "default") from named;
+select initcap(n), n ilike 'É%', o ilike 'É%', n ~* 'É', n ~ '^\w+$', 'ÉA' ilike any (a), upper(coalesce(d, n)), upper(max(n) over ()) from named;
+select upper('é'::name), upper(name 'é'), upper('é'::text::name), upper(('{é}'::name[])[1]), upper((array['é']::name[])[1]), upper(current_database() || 'é') like '%é';
+select upper(x), upper(y), upper(z) from (select n as x, d::name as y, o as z from named) s;
+select upper(x) from (select d as x from named union all select n from named) s;
+select upper(x) from (values ('é'::name), ('è')) v(x);
+select upper(x) from named, unnest(a) x;
+select upper((select n from named)), upper((select o from named));
+create table "é" ("è" int);
+select upper(relname), upper(attname), upper(attrelid::regclass::name) from pg_class c join pg_attribute on attrelid = c.oid where relname = 'é' and attnum = 1;
+select upper(table_name), upper(column_name) from information_schema.columns where table_name = 'é';
+create view names as select n, o, d::name as cast_name, n::text as cast_text from named;
+create table copied_names as select * from names;
+select upper(n), upper(o), upper(cast_name), upper(cast_text) from names;
+select upper(n), upper(o), upper(cast_name), upper(cast_text) from copied_names;
+select column_name, collation_name from information_schema.columns where table_name = 'copied_names' order by 1;
+select attname, attcollation from pg_attribute where attrelid = 'copied_names'::regclass and attnum > 0 order by 1;
+create function of_name(x name) returns text language plpgsql as $$ declare y text := 'è'; begin return upper(x) || upper(y); end $$;
+create function of_name_in_sql(x name) returns text language sql as 'select upper(x)';
+create function own_name() returns text language plpgsql as $$ declare x name := 'é'; begin return upper(x); end $$;
+create function to_name(x text) returns name language plpgsql as $$ declare y name := 'è'; begin return x || upper(y); end $$;
+select of_name(n), of_name(o), of_name(d::name), of_name('é'), of_name_in_sql(n), of_name_in_sql(o), of_name_in_sql('é'), own_name(), upper(to_name(d)) from named;
+create function shouted() returns trigger language plpgsql as $$ begin new.d := upper(new.n) || upper(new.d); return new; end $$;
+create trigger shouted before insert on named for each row execute function shouted();
+insert into named (id, n, d) values (2, 'éa', 'éa') returning d;
+
+-- The fields of a record keep their collations.
+select upper((r).c), upper((r).d), lower((s.r).p) from (select t as r from t) s order by 1;
+select upper((row(c, d)).f1), upper((row(c, d)).f2), upper((row(t.*)).f2), upper((row('é'::text collate "C")).f1) from t order by id;
+select upper(c), lower(d) from (select (r).* from (select t as r from t) s) u order by 1;
+select upper((r).n), upper((r).o) from (select named as r from named where id = 1) s;
+create function first_row() returns t language sql as 'select * from t where id = 1';
+create function all_rows() returns setof t language sql as 'select * from t';
+create function of_row(r t) returns text language sql as 'select upper(r.c) || upper(($1).c) || lower(r.d)';
+create function of_row_in_plpgsql(r t) returns text language plpgsql as $$ begin return upper(r.c) || upper((r).c) || lower(r.d); end $$;
+select upper((first_row()).c), lower((first_row()).d);
+select upper(c), lower(d) from (select (first_row()).*) s;
+select upper((all_rows()).c) order by 1;
+select upper(c), lower(d) from all_rows() order by 1;
+select of_row(t), of_row_in_plpgsql(t) from t order by id;
+create function records() returns setof text language plpgsql as $$
+declare r record; typed t;
+begin
+    for r in select * from t order by id loop return next upper(r.c) || lower(r.d); end loop;
+    for r in execute 'select c, d from t order by id' loop return next upper(r.c) || lower(r.d); end loop;
+    select c, d, 'é'::name as n, 'é'::text::name as o into r from t where id = 1;
+    return next upper(r.c) || lower(r.d) || upper(r.n) || upper(r.o);
+    r.d := r.c;
+    r.c := 'è';
+    return next upper(r.c) || upper(r.d);
+    r := first_row();
+    return next upper(r.c) || lower(r.d);
+    select 1, 'é', 'é', 'é' collate "C" into typed;
+    return query select upper(c) || upper(d) from (select typed.*) s;
+    r := typed;
+    return next upper(r.c) || upper(r.d) || upper((typed).c);
+end $$;
+select records();

@@ -378,6 +378,11 @@ class SqlitePart[TablesT: PartTables]:
         """Return the free bytes on the disk, and the size of the state."""
         return self._disk.free_bytes(), self._state.size_bytes
 
+    def growth_bytes(self) -> int:
+        """Return the part of the free disk space that the next checkpoint needs."""
+        with self._damage_guard():
+            return self._state.growth_bytes
+
     def unused_bytes(self) -> int:
         """Return the size of the file's free pages, which new rows reuse."""
         with self._damage_guard():

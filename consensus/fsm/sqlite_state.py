@@ -44,6 +44,11 @@ WAL_PAGES_MAX = 16 * CHECKPOINT_PAGES
 SQLite resets the WAL only when all of it is checkpointed, which never happens if the writer never pauses.
 """
 
+PAGE_BYTES = 4096
+
+WAL_SHARE = 4
+"""The WAL takes at most one such part of the free disk space, because its checkpoint and the Raft log need as much."""
+
 Value = int | float | str | bytes | None
 Rows = Generator[tuple[Value, ...]]
 
@@ -95,7 +100,7 @@ class SqliteState:
         self._changes = 0
         self._pending_pages = 0  # the WAL's length in pages, or 0 if all of it is checkpointed
         self._wal_pages = 0
-        self._wal_pages_max = WAL_PAGES_MAX
+        self._wal_pages_max = self._wal_limit()
         self._commit_hooks: list[Callable[[], None]] = []
         self._on_opened: list[Callable[[apsw.Connection], None]] = [tables.register_functions]
         self._on_close: list[Callable[[], None]] = []
@@ -350,6 +355,18 @@ class SqliteState:
         return sum(path.stat().st_size for path in paths if path.exists())
 
     @property
+    def growth_bytes(self) -> int:
+        """The bytes by which the next checkpoint will grow the file, for pages that only the write-ahead log has."""
+        row = self.row("PRAGMA page_count")
+        assert row is not None and isinstance(row[0], int), "the pragma has one row"
+        return max(0, row[0] * PAGE_BYTES - Path(self._path).stat().st_size)
+
+    def _wal_limit(self) -> int:
+        """Return the length, in pages, that a new write-ahead log may reach before writes pause for a checkpoint."""
+        share_pages = self._disk.free_bytes() // WAL_SHARE // PAGE_BYTES
+        return min(WAL_PAGES_MAX, max(CHECKPOINT_PAGES, share_pages))
+
+    @property
     def is_checkpoint_overdue(self) -> bool:
         """Whether the next write would block on a WAL checkpoint. If so, pause writes and run it in a thread."""
         return self._pending_pages > self._wal_pages_max and not (self._in_transaction or self._is_deferred)
@@ -386,7 +403,7 @@ class SqliteState:
                         self._wal_pages = 0
                     self._pending_pages = 0  # the next write resets the WAL
             if is_exclusive:  # if the WAL is still long, a reader is using it
-                self._wal_pages_max = max(WAL_PAGES_MAX, 2 * self._wal_pages)
+                self._wal_pages_max = max(self._wal_limit(), 2 * self._wal_pages)
 
     def close_file(self) -> None:
         """Close the file. It is reopened on demand, which takes a few milliseconds."""
@@ -475,7 +492,7 @@ class SqliteState:
 
     def _on_wal_commit(self, connection: apsw.Connection, database: str, pages: int) -> int:
         if pages < self._wal_pages:
-            self._wal_pages_max = WAL_PAGES_MAX
+            self._wal_pages_max = self._wal_limit()
         self._pending_pages = self._wal_pages = pages
         return apsw.SQLITE_OK
 

@@ -7,6 +7,7 @@ ahead of the requester's log. An interrupted transfer resumes at its offset whil
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import field, replace
@@ -125,6 +126,7 @@ class StateTransfers:
         self._nursery: trio.Nursery | None = None
         self._work_due = trio.Event()
         self._checkpoint_at = 0.0  # earliest time of the next routine checkpoint
+        self._has_timer = False  # the background task will wake at that time
         self.last_error = ""
         """Why the last attempt to fetch a missing file failed; "" if no file is missing."""
         server.register(COPY, self._serve)
@@ -144,13 +146,19 @@ class StateTransfers:
                         await self._checkpoint_grown()
                     except NoSpace:
                         await trio.sleep(RETRY_S)
-                    await self._work_due.wait()
-                    self._work_due = trio.Event()
+                    await self._wait_for_work()
         finally:
             self._nursery = None
             for outgoing in self._outgoing.values():
                 outgoing.copy.close()
             self._outgoing.clear()
+
+    async def _wait_for_work(self) -> None:
+        """Wait for `check`, or for the next checkpoint of a long WAL. A full disk may refuse every write until then."""
+        self._has_timer = any(part.needs_checkpoint for part in self._parts.values())
+        with trio.move_on_at(self._checkpoint_at if self._has_timer else math.inf):
+            await self._work_due.wait()
+        self._work_due = trio.Event()
 
     def check(self) -> None:
         """Wake the background task if a state machine's file must be fetched or may need a WAL checkpoint.
@@ -159,7 +167,8 @@ class StateTransfers:
         """
         is_time = trio.current_time() >= self._checkpoint_at
         for part in self._parts.values():
-            if is_time or part.required_entry or part.is_checkpoint_overdue:
+            lacks_timer = part.needs_checkpoint and not self._has_timer
+            if is_time or lacks_timer or part.required_entry or part.is_checkpoint_overdue:
                 self._work_due.set()
 
     async def checkpoint(self) -> None:

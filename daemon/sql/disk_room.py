@@ -36,14 +36,26 @@ taken only a third of the free space.
 
 SMALL_ENTRY_BYTES = 64 * 1024
 
+REWRITE_COPIES = 2
+"""A rewritten table takes its size in the write-ahead log, and again in the file."""
+
+ENTRY_COPIES = 3
+"""An entry is written to the Raft log, to the write-ahead log and to the file."""
+
 FULL = "Delete rows, or free some space; see `freecloud disk`."
 TOO_LARGE = "Change fewer rows in one transaction, use TRUNCATE or DROP TABLE, or free some space."
+HELD_BACK = "A checkpoint makes room a few seconds after the oldest open transaction ends. Retry then."
 
 
-def refusal_without_room(store: SqlitePart[StoreTables], call: Propose) -> Answer | Failure | None:
-    """Return the reply that refuses a proposal, or None if the disk has room for it."""
+def refusal_without_room(store: SqlitePart[StoreTables], call: Propose, proposed_bytes: int) -> Answer | Failure | None:
+    """Return the reply that refuses a proposal, or None if the disk has room for it.
+
+    Args:
+        proposed_bytes: The size of the earlier proposals that have no result yet.
+    """
     free_bytes, size_bytes = store.disk_space()
-    copies = 1 if len(call.entry) <= SMALL_ENTRY_BYTES else STAGED_COPIES
+    free_bytes -= ENTRY_COPIES * proposed_bytes
+    copies = REWRITE_COPIES if len(call.entry) <= SMALL_ENTRY_BYTES else STAGED_COPIES
     if free_bytes >= copies * size_bytes + ROOM_BYTES:  # enough to rewrite every page
         return None
     entry = _decode(call.entry)
@@ -56,7 +68,7 @@ def refusal_without_room(store: SqlitePart[StoreTables], call: Propose) -> Answe
         return None
     if isinstance(entry, Together):  # the process then proposes each one alone
         return Answer(call.number, "\n".join([REFUSED] * len(entries)))
-    what = "this node's disk is full" if hint == FULL else "this node's disk is too full for this transaction"
+    what = "this node's disk is full" if hint != TOO_LARGE else "this node's disk is too full for this transaction"
     return failure_of(call.number, ExhaustedError(what, hint=hint, code="sql.53100"))
 
 
@@ -72,15 +84,24 @@ def cleanup_after(refused: Propose) -> bytes | None:
 
 def _obstacle(store: SqlitePart[StoreTables], entries: list[object], free_bytes: int, size_bytes: int) -> str:
     """Return the hint for entries that do not fit, or "" if they do."""
+    growth_bytes = store.growth_bytes()
+    free_bytes -= growth_bytes
     if free_bytes < ROOM_BYTES and any(map(_writes_rows, entries)) and free_bytes + store.unused_bytes() < ROOM_BYTES:
         return FULL
+    commits = [entry for entry in entries if isinstance(entry, Commit)]
     with store.reading() as tables:
-        needed_bytes = sum(tables.commit_bytes(entry) for entry in entries if isinstance(entry, Commit))
+        needed_bytes = sum(map(tables.commit_bytes, commits))
         parts = [entry for entry in entries if isinstance(entry, Stage | StageImages | Fragment)]
         staged_bytes = sum(tables.staged_bytes(part.transaction) for part in parts)
     if staged_bytes > max(free_bytes // STAGED_COPIES, WRITE_BYTES):
         return TOO_LARGE
-    return TOO_LARGE if min(needed_bytes, size_bytes) > max(free_bytes, WRITE_BYTES) else ""
+    needed_bytes = min(needed_bytes, REWRITE_COPIES * size_bytes)
+    if needed_bytes > max(free_bytes, WRITE_BYTES):
+        return TOO_LARGE
+    # Even a deletion must not take the room of a large checkpoint, which alone can shorten the write-ahead log.
+    if commits and growth_bytes > WRITE_BYTES and 0 <= free_bytes < needed_bytes + WRITE_BYTES:
+        return HELD_BACK
+    return ""
 
 
 def _decode(payload: bytes) -> object:

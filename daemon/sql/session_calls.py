@@ -54,6 +54,7 @@ class SessionCalls:
         self._now = reader()
         self.under_way = 0
         """So many calls have no answer yet."""
+        self._proposed_bytes = 0  # of the entries that have no result yet
         self._has_ended = False
 
     def end(self) -> None:
@@ -70,11 +71,12 @@ class SessionCalls:
         if not isinstance(call, Propose):
             self._nursery.start_soon(self._ask, call, deadline)
             return
-        if (refusal := refusal_without_room(self._store, call)) is not None:
+        if (refusal := refusal_without_room(self._store, call, self._proposed_bytes)) is not None:
             self._refuse(call, refusal, deadline)
             return
 
         def tell(told: Committed | FreecloudError) -> None:
+            self._proposed_bytes -= len(call.entry)
             if self._has_ended:
                 return
             if isinstance(told, FreecloudError):
@@ -84,6 +86,7 @@ class SessionCalls:
             else:
                 self._nursery.start_soon(self._answer_later, Answer(call.number, told.detail), told.index, deadline)
 
+        self._proposed_bytes += len(call.entry)
         propose_soon(self._ledger, call.entry, deadline=deadline, tell=tell)
 
     def _refuse(self, call: Propose, refusal: Answer | Failure, deadline: float) -> None:

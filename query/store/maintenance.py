@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.fsm.sqlite_state import CHECKPOINT_PAGES
+from consensus.fsm.sqlite_state import CHECKPOINT_PAGES, PAGE_BYTES
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
 from query.store.duplicates import Duplicates
@@ -36,6 +36,9 @@ WATCH_S_MAX = 3600.0
 
 FULL_RETRY_S = 10.0
 """The retry interval after the disk was full. No event signals that space is free again."""
+
+BACKFILL_ROOM_BYTES = 2 * CHECKPOINT_PAGES * PAGE_BYTES
+"""With less free disk space, a backfill waits, so that there is room to drop the index or to delete rows."""
 
 
 class StoreMaintenance:
@@ -65,17 +68,23 @@ class StoreMaintenance:
     async def _do_next(self, tables: StoreTables) -> bool:
         """Backfill one index or delete part of a dropped table. Return False if no work is left."""
         await self._keep_up(tables.duplicates)
-        if (index := tables.filling.first()) is not None:
+        index = tables.filling.first()
+        if index is not None and self._has_room():
             await self._fill(tables, index)
         elif (table := tables.leaving.first()) is not None:
             await self._do(partial(tables.leaving.remove_some, table))
+        elif index is not None:
+            raise NoSpace("the disk is full", why="cannot build an index")
         else:
             tables.filling.rest()
             return False
         return True
 
+    def _has_room(self) -> bool:
+        return self._store.disk_space()[0] >= BACKFILL_ROOM_BYTES
+
     async def _fill(self, tables: StoreTables, index: IncompleteIndex) -> None:
-        """Backfill one index, stopping early if it is dropped or recreated."""
+        """Backfill one index, stopping early if it is dropped or recreated, or if the disk runs short."""
         filling, duplicates = tables.filling, tables.duplicates
 
         def unwatched(act: Callable[[], None]) -> None:
@@ -84,7 +93,7 @@ class StoreMaintenance:
 
         async def may_go_on() -> bool:
             await self._keep_up(duplicates)
-            return filling.is_there(index)
+            return filling.is_there(index) and self._has_room()
 
         after = FIRST
         with filling.wide():

@@ -264,7 +264,7 @@ class StoreTables:
 
     def commit_bytes(self, commit: Commit) -> int:
         """Estimate the disk space that applying a commit takes."""
-        return commit_bytes(self._state, commit)
+        return commit_bytes(self._state, self._catalog, commit)
 
     def staged_bytes(self, transaction: bytes) -> int:
         """Return the bytes that a large transaction has sent ahead of its commit."""

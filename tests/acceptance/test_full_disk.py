@@ -25,6 +25,7 @@ from tests.e2e.groups import get, put
 
 pytestmark = pytest.mark.root
 
+BATCH_ROWS = 100
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 6))]
 
 
@@ -189,3 +190,48 @@ def test_a_refused_transaction_leaves_room_for_other_writes(folder: Path, small:
         assert connection.execute("SELECT max(length(body)) FROM notes").fetchone() == (3000,)
         assert node.run("db", "query", "INSERT INTO notes VALUES (0, '')").status == 0
         assert count_rows(node) == 18_001
+
+
+def fill_with_rows(node: Daemon) -> None:
+    """Insert batches of rows until one is refused. Any other error, such as an unknown outcome, is raised."""
+    insert = "INSERT INTO notes SELECT n, repeat('x', 3000) FROM generate_series(1, %s) n"
+    with connect(node) as connection, pytest.raises(psycopg.errors.DiskFull, match=r"this node's disk is (too )?full"):
+        while True:
+            connection.execute(insert.encode(), (BATCH_ROWS,))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("clients", [1, 32])
+def test_rows_in_the_write_ahead_log_keep_room_for_their_checkpoint(folder: Path, small: Path, clients: int) -> None:
+    os.truncate(mounts.fill(small), SMALL_BYTES * 2 // 3)
+    with cluster(folder) as mesh, connect(node := mesh.add()) as connection:
+        connection.execute("CREATE TABLE notes (id int, body text)")
+        connection.execute("CREATE INDEX ON notes (id)")
+        connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+        connection.execute("SELECT count(*) FROM notes")  # this snapshot holds back every checkpoint
+        with ThreadPoolExecutor(clients) as pool:
+            list(pool.map(fill_with_rows, [node] * clients))
+        connection.execute("COMMIT")
+        (log,) = node.home.glob("**/sql/*-wal")
+        wait_until("the checkpoint ends", lambda: log.stat().st_size < 1 << 20)
+        for number in range(1, BATCH_ROWS + 1):
+            connection.execute("DELETE FROM notes WHERE id = %s", (number,))
+        assert count_rows(node) == 0
+        connection.execute("INSERT INTO notes VALUES (0, '')")
+
+
+@pytest.mark.nightly
+def test_a_schema_change_that_does_not_fit_is_refused(folder: Path, small: Path) -> None:
+    insert = "INSERT INTO notes SELECT n, repeat(md5(random()::text), 30) FROM generate_series(1, 5000) n"
+    with cluster(folder) as mesh, connect(node := mesh.add()) as connection:
+        connection.execute("CREATE TABLE notes (id int, body text)")
+        for _ in range(12):
+            connection.execute(insert)
+        with (small / "filler").open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(small).free - SMALL_BYTES // 8)
+        for statement in ("CREATE INDEX ON notes (body)", "ALTER TABLE notes ALTER id TYPE text"):
+            with pytest.raises(psycopg.errors.DiskFull, match="too full for this transaction"):
+                connection.execute(statement.encode())
+        connection.execute("CREATE INDEX ON notes (id)")
+        connection.execute("INSERT INTO notes VALUES (0, '')")
+        assert count_rows(node) == 60_001

@@ -16,7 +16,7 @@ import pytest
 from consensus.fsm import checkpoint, sqlite_state
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import Head, Tables
-from consensus.log.disk import NoSpace
+from consensus.log.disk import NoSpace, RealDisk
 from mesh.errors import DamagedError, UpgradeNeeded
 
 KEY = bytes(range(32))
@@ -330,6 +330,20 @@ def test_a_writer_whom_nobody_helps_settles_now_and_then(
     with state.view() if is_read else nullcontext():
         writer.write(1000)
     assert 0 < settled < 50
+
+
+def test_a_small_disk_gets_a_short_log_whose_checkpoint_fits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RealDisk, "free_bytes", lambda _: 32 << 20)
+    state = opened(tmp_path / "state")
+    rows = 0
+    while not state.is_checkpoint_overdue:
+        rows += 1
+        with state.batch():
+            put(state, rows, bytes(1 << 20))
+    assert rows == 8
+    growth_bytes, size_bytes = state.growth_bytes, Path(state.path).stat().st_size
+    state.checkpoint()
+    assert (state.growth_bytes, Path(state.path).stat().st_size) == (0, size_bytes + growth_bytes)
 
 
 def test_a_state_at_rest_has_no_open_file(tmp_path: Path) -> None:

@@ -149,6 +149,7 @@ async def test_the_parts_of_a_transaction_that_does_not_fit_are_discarded(
             line, node.database._ledger, node.store, lambda: True, node.database._commits.flush, nursery
         )
         monkeypatch.setattr(type(node.store), "disk_space", lambda _: (28 << 20, 20 << 20))
+        monkeypatch.setattr(type(node.store), "growth_bytes", lambda _: 0)
         for number in range(16):
             calls.begin(Propose(number, 60.0, SQL.encode(Fragment(name, number, bytes(1 << 19), False))))
             if isinstance(await replies.receive(), Failure):

@@ -5,28 +5,18 @@ The nodes use loopback only. They have ports, state directories and a HOME of th
 
 from __future__ import annotations
 
-import errno
-import random
 import shutil
-import socket
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from scheduler.agent.replica_files import ReplicaFolder
-from scheduler.ports import PORT_FIRST
 from scheduler.runtimes.process import read_record
 from tests.e2e.cluster import Cluster, Daemon, wait_until
+from tests.e2e.free_ports import HOST, LISTENERS, reserve_ports
 from tests.e2e.leftovers import processes_of
 from tests.providers.double import NO_PROVIDERS
-
-HOST = "127.0.0.1"
-LISTENERS = ("LISTEN", "HTTP", "INGRESS", "SQL", "S3")
-BLOCK = len(LISTENERS) + 1
-
-PORTS = range(17_000, PORT_FIRST)
-"""Above the ports that a real node takes by default, and below those of apps."""
 
 SETTINGS = NO_PROVIDERS | {
     "FREECLOUD_DISCOVERY": "none",
@@ -34,37 +24,6 @@ SETTINGS = NO_PROVIDERS | {
     "FREECLOUD_PACKAGE_MIRROR": "none",
     "FREECLOUD_UNSANDBOXED": "true",  # applies only on a machine where no sandbox works
 }
-
-
-def port_blocks() -> list[range]:
-    """Return blocks of ports outside the ephemeral range, where no connection takes the port of a stopped node."""
-    low, high = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
-    blocks = [range(first, first + BLOCK) for first in PORTS[:-BLOCK:BLOCK]]
-    return [block for block in blocks if block[-1] < low or block[0] > high] or blocks
-
-
-def _bind(stack: ExitStack, port: int, kind: socket.SocketKind) -> None:
-    stack.enter_context(socket.socket(socket.AF_INET, kind)).bind((HOST, port))
-
-
-def reserve_ports(reservations: ExitStack) -> range:
-    """Return a free port for each listener. The block's first port stays bound, which keeps other test runs out."""
-    blocks = port_blocks()
-    random.SystemRandom().shuffle(blocks)
-    for block in blocks:
-        with ExitStack() as guard, ExitStack() as probes:
-            try:
-                _bind(guard, block[0], socket.SOCK_STREAM)
-                for port in block[1:]:
-                    _bind(probes, port, socket.SOCK_STREAM)
-                    _bind(probes, port, socket.SOCK_DGRAM)
-            except OSError as error:
-                if error.errno != errno.EADDRINUSE:
-                    raise
-                continue
-            reservations.enter_context(guard.pop_all())
-            return block[1:]
-    raise AssertionError(f"no {BLOCK} consecutive ports are free from {PORTS[0]} to {PORTS[-1]}")
 
 
 class LoopbackCluster(Cluster):

@@ -15,7 +15,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -25,6 +25,7 @@ from mesh.transports.address import HEALTH_PATH
 from scheduler.agent.closed_folders import remove_tree
 from tests.e2e.cluster import WAIT_S, Daemon
 from tests.e2e.edges import Authority, Edge
+from tests.e2e.free_ports import reserve_ports
 from tests.e2e.internet import Internet, Machine
 
 LOOPBACK = "127.0.0.1"
@@ -84,6 +85,7 @@ class Container:
         self.can_start = True
         self.running: Start | None = None
         self._owner, self._port = owner, 0
+        self._ports = ExitStack()  # the reservations of its ports on loopback
         self._wiped: Path | None = None  # the next start's state directory, because an image always has the same path
         self._lock, self._closed = threading.RLock(), threading.Event()
         self._cancelled = threading.Event()  # of the newest deployment
@@ -132,13 +134,14 @@ class Container:
             thread.join(WAIT_S)
         self.sleep()
         self._listener.close()
+        self._ports.close()
 
     def _open_edge(self) -> None:
         self._listener = self._socket()
         self._listener.bind((LOOPBACK, 0))
         self._listener.listen(64)
         site = self._machine.site if self._machine else None
-        listen = (site.public_address, 443) if site else (LOOPBACK, _free_port())
+        listen = (site.public_address, 443) if site else (LOOPBACK, reserve_ports(self._ports)[0])
         pem, upstream = self._owner.authority.issue(listen[0]), f"{LOOPBACK}:{self._listener.getsockname()[1]}"
         self._edge = Edge(site.border if site else None, self._folder("edge"), pem, listen, upstream)
         self.url = self._edge.url
@@ -177,7 +180,7 @@ class Container:
         owner, home, self._wiped = self._owner, self._wiped or self._folder("disk") / "node", None
         command = self.build()
         machine: Machine | None = owner.net.neighbour(self._machine) if owner.net and self._machine else None
-        address = (machine.address, self._port) if machine else (LOOPBACK, _free_port())
+        address = (machine.address, self._port) if machine else (LOOPBACK, reserve_ports(self._ports)[0])
         environment = {name: value for name, value in os.environ.items() if name.startswith(("PATH", "PYTHON"))}
         environment |= {"FREECLOUD_HOME": str(home), "SSL_CERT_FILE": str(owner.authority.path), **self.variables}
         environment |= owner.environment | ({} if machine else {"PORT": str(address[1])})
@@ -236,9 +239,3 @@ class Container:
                         self.inbound_bytes += len(data)
                         self._last_byte_at = time.monotonic()
                     (node if source is client else client).sendall(data)
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind((LOOPBACK, 0))
-        return probe.getsockname()[1]

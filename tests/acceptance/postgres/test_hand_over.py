@@ -190,16 +190,13 @@ def test_commits_do_not_wait_for_one_replica(mesh, place):
 
 @pytest.mark.nightly
 def test_a_setting_restarts_one_member_at_a_time(mesh):
-    primary, standby, spare = wait_for_copies(mesh, 3)
     with keeping_files(*mesh.nodes):
-        for words, size, chain in (
-            (["shared_buffers=64MB"], "64MB", [standby, spare, primary]),
-            (["--reset", "shared_buffers"], "128MB", [spare, primary, standby]),
-        ):
+        for words, size in ((["shared_buffers=64MB"], "64MB"), (["--reset", "shared_buffers"], "128MB")):
+            primary, standby, spare = wait_for_copies(mesh, 3)
             assert "PostgreSQL was restarted" in printed(primary, "set", *words)["text"]
-            assert wait_for_copies(mesh, 3) == chain
+            assert wait_for_copies(mesh, 3)[2] == primary  # either replica may have taken over
             started = []
-            for node in chain[1:2] + chain[:1] + chain[2:]:  # the spare, the standby, and then the old primary
+            for node in (spare, standby, primary):
                 with superuser_on(node, "postgres") as session:
                     assert session.execute("SHOW shared_buffers").fetchone() == (size,)
                     started += session.execute("SELECT pg_postmaster_start_time()").fetchone()

@@ -106,7 +106,8 @@ def run(options: argparse.Namespace) -> int:
     schedule = None if options.no_wait else state["schedule"]
     if schedule and (checked := schedule["last_verification"]) and checked["error"]:
         hint = "see `freecloud backup schedule show`"
-        raise FailedError("the backup was written, but failed its verification", why=checked["error"], hint=hint)
+        result = "is not verified" if checked["unfinished"] else "failed its verification"
+        raise FailedError(f"the backup was written, but {result}", why=checked["error"], hint=hint)
     return 0
 
 
@@ -221,7 +222,8 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
             fields["last success"] += f", added {format_size(added_bytes)}"
         fields["last backup" if is_incremental else "last archive"] = success["location"]
     if verification := schedule["last_verification"]:
-        result = f"failed: {verification['error']}" if verification["error"] else "passed"
+        outcome = "unfinished" if verification["unfinished"] else "failed"
+        result = f"{outcome}: {verification['error']}" if verification["error"] else "passed"
         fields["last verification"] = f"{verification['at']} on {verification['node']}, {result}"
     if error := schedule["last_error"]:
         fields["last error"] = f"{error['at']} on {error['node']}: {error['message']}"

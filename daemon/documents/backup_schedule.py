@@ -38,6 +38,7 @@ class BackupVerification(TypedDict):
     at: str  # Its end
     location: str  # Path or URL of the backup that was read
     error: str | None  # Null if it passed
+    unfinished: bool  # Whether it found no damage, but could not try to load a database; `error` says why
 
 
 class BackupProgress(TypedDict):

@@ -5,8 +5,8 @@ child    {"progress": TEXT, "written": BYTES}                                   
          {"result": {"location", "size_bytes", "warnings", "last_complete", "marker"}} | {"error": {...}}           last
 
 A job also has the node's package mirror in "mirror", its "limits", and "verify" if the backup is to be read back and
-loaded. Its result has "added_bytes", "verification_error" and "is_partial". The job "list" has the mesh's id in "mesh",
-and its result is a `StoredArchives` document.
+loaded. Its result has "added_bytes", "verification_error", "is_partial" and "may_be_damaged". The job "list" has the
+mesh's id in "mesh", and its result is a `StoredArchives` document.
 """
 
 from __future__ import annotations
@@ -205,8 +205,9 @@ def back_up(
         location = writer.at(name) if writer else place.at(name)
         report = operations.create(_Watched(location, reporter, before_finishing), None if writer else key, context)
         limits = verify_with if report["counts"].get("tables") else None
-        faults = _verify(location, key, writer, context, warnings, limits) if verify_with else []
-        if not any(map(_may_be_damage, faults)):  # an older backup may be the last one that can be restored
+        faults = _verify(location, key, writer, context, limits) if verify_with else []
+        may_be_damaged = any(map(_may_be_damage, faults))
+        if not may_be_damaged:  # an older backup may be the last one that can be restored
             with _as_warning("cannot delete old archives", warnings):
                 prune(place, mesh, name, keep, previous, periods)
                 if writer:
@@ -220,16 +221,12 @@ def back_up(
         "marker": marker,
         "verification_error": _described(faults) if verify_with else None,
         "is_partial": {each.stable_code for each in faults} == {PARTIAL},
+        "may_be_damaged": may_be_damaged,
     }
 
 
 def _verify(
-    location: Location,
-    key: ArchiveKey,
-    writer: Repository | None,
-    context: Context,
-    warnings: list[str],
-    limits: NodeLimits | None,
+    location: Location, key: ArchiveKey, writer: Repository | None, context: Context, limits: NodeLimits | None
 ) -> list[FreecloudError]:
     """Read a backup back, load its databases, and check the structure of a repository. Return the errors.
 
@@ -239,18 +236,12 @@ def _verify(
     faults: list[FreecloudError] = []
 
     def load(section: str, entries: Iterator[Entry]) -> None:
-        errors: Iterable[FreecloudError]
         if section == "databases" and limits is not None:
             from daemon.backup.schedule import trial
 
-            errors = trial.try_loading(entries, context, limits)
+            faults.extend(trial.try_loading(entries, context, limits))
         else:
-            errors = filter(None, (postgres.try_loading(entry, context) for entry in entries))
-        for error in errors:
-            if error.stable_code in NOT_TRIED:
-                warnings.append(f"the verification was incomplete: {_described([error])}")
-            else:
-                faults.append(error)
+            faults.extend(filter(None, (postgres.try_loading(entry, context) for entry in entries)))
 
     try:
         operations.verify(location, key, context.progress, load)
@@ -264,8 +255,8 @@ def _verify(
 
 
 def _may_be_damage(error: FreecloudError) -> bool:
-    """Return False if a trial load was partial, or found no server."""
-    return error.kind is not Kind.UNAVAILABLE and error.stable_code != PARTIAL
+    """Return False if a trial load was partial, found no server, or was not tried."""
+    return error.kind is not Kind.UNAVAILABLE and error.stable_code not in (PARTIAL, *NOT_TRIED)
 
 
 def _described(errors: list[FreecloudError]) -> str:

@@ -283,5 +283,6 @@ def _document(core: NodeCore, record: Record, found: Finding | None) -> BackupSc
             "at": when(checked.at_ms),
             "location": checked.location,
             "error": checked.error or None,
+            "unfinished": checked.is_unfinished,
         }
     return document

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum
 
-from daemon.backup.schedule.records import Record
+from daemon.backup.schedule.records import Record, Verification
 from daemon.backup.schedule.timing import is_overdue, is_too_slow
 from daemon.base.clock import when
 from daemon.monitoring.alerts.findings import (
@@ -14,6 +14,7 @@ from daemon.monitoring.alerts.findings import (
     INCOMPLETE,
     PATIENT,
     PAUSED_AFTER_RESTORE,
+    UNVERIFIED,
     WARNING,
     Finding,
 )
@@ -29,6 +30,7 @@ CORRECT_OBJECTS = (
     "the backup is intact; correct or drop these objects in the database, "
     "and run `freecloud backup schedule run` to verify again"
 )
+LOAD_AGAIN = "the next backup tries again, or run `freecloud backup schedule run`"
 
 RETRY_PATIENCE = 180
 """The first retry, as after a reboot during a backup, gets hours to succeed."""
@@ -71,9 +73,9 @@ def find_problem(
         summary = f"the scheduled backup failed on {name_of(failure.node)}: {failure.message}"
         patience = 1 if record.failures > 1 else PATIENT if record.run is None else RETRY_PATIENCE
         return problem(summary, hint, patience, absent)
-    if (checked := record.verification) is not None and checked.error:
+    if (checked := record.verification) is not None and checked.error and not checked.is_unfinished:
         advice = CORRECT_OBJECTS if checked.is_partial else VERIFY_AGAIN
-        return problem(f"the scheduled backup failed its verification: {checked.error}", advice)
+        return problem(verification_summary(checked), advice)
     if writer is Writer.DOWN:
         return problem(f"the scheduled backup cannot run: its node {node} is not running", hint, PATIENT, absent)
     if record.run is not None and is_too_slow(record, now_ms):
@@ -83,7 +85,15 @@ def find_problem(
         return Finding(
             BACKUP_FAILED, INCOMPLETE, WARNING, f"the scheduled backup is incomplete: {success.warnings[0]}", SEE
         )
+    if checked is not None and checked.is_unfinished:
+        return Finding(BACKUP_FAILED, UNVERIFIED, WARNING, verification_summary(checked), LOAD_AGAIN)
     return None
+
+
+def verification_summary(checked: Verification) -> str:
+    """Describe a verification that did not pass."""
+    result = "is not verified" if checked.is_unfinished else "failed its verification"
+    return f"the scheduled backup {result}: {checked.error}"
 
 
 def problem(summary: str, hint: str = SEE, patience: int = 1, absent_node: str = "") -> Finding:

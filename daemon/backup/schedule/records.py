@@ -73,6 +73,7 @@ class Verification:
     location: str
     error: str  # "" if it passed
     is_partial: bool = False  # the backup is intact, but a database has objects that cannot be rebuilt
+    is_unfinished: bool = False  # it found no damage, but could not try to load a database
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,10 +13,11 @@ import trio
 from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.backup.schedule import process
 from daemon.backup.schedule.messages import RECORD, Progress
-from daemon.backup.schedule.problems import Writer, find_problem, problem
+from daemon.backup.schedule.problems import Writer, find_problem, problem, verification_summary
 from daemon.backup.schedule.records import Failure, Record, Run, Schedule, Success, Verification
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished
+from daemon.base.children import Message
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import live_members
@@ -127,9 +128,7 @@ class Runner:
         ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
         last_complete = made["last_complete"]
         success = Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
-        error_text, is_partial = made["verification_error"], made["is_partial"]
-        checked = None if error_text is None else Verification(self._me, ended_ms, location, error_text, is_partial)
-        return replace(success, added_bytes=made["added_bytes"]), made["marker"], checked
+        return replace(success, added_bytes=made["added_bytes"]), made["marker"], verification_of(made, success)
 
     def _set_progress(self, progress: Progress) -> None:
         self.progress = progress
@@ -156,7 +155,7 @@ class Runner:
 
     def _announce_verification(self, checked: Verification) -> None:
         if checked.error:
-            self._core.events.add("backup.failed", f"the scheduled backup failed its verification: {checked.error}")
+            self._core.events.add("backup.failed", verification_summary(checked))
         else:
             self._core.events.add("backup.verified", f"verified {checked.location}")
 
@@ -169,6 +168,14 @@ class Runner:
         now_ms = await self._core.leaders_clock.now_ms()
         self._clock_offset_ms = now_ms - wall_ms()
         return now_ms
+
+
+def verification_of(made: Message, success: Success) -> Verification | None:
+    """Return the verification in the result of the backup process, if one was due."""
+    if (error := made["verification_error"]) is None:
+        return None
+    is_unfinished = bool(error) and not (made["is_partial"] or made["may_be_damaged"])
+    return Verification(success.node, success.ended_ms, success.location, error, made["is_partial"], is_unfinished)
 
 
 def _folder_problem(schedule: Schedule) -> str:

@@ -26,6 +26,9 @@ FILES = "files"
 INCOMPLETE = "incomplete"
 """The subject of the alert about an archive that lacks some data, so that a later failure is announced too."""
 
+UNVERIFIED = "unverified"
+"""The subject of the alert about a trial load that was left out, for the same reason."""
+
 AT_ONCE = 0
 """The patience for a state that cannot end by itself."""
 

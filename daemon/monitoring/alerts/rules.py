@@ -27,6 +27,7 @@ from daemon.monitoring.alerts.findings import (
     NO_QUORUM,
     NODE_DOWN,
     PAUSED_AFTER_RESTORE,
+    UNVERIFIED,
     WARNING,
     Finding,
     Observation,
@@ -146,10 +147,11 @@ def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
 
 
 def check_backup(seen: Observation, problem: Finding | None) -> None:
-    """Report a scheduled backup that cannot run, has failed, is overdue or is incomplete."""
+    """Report a scheduled backup that cannot run, has failed, is overdue, is incomplete or is not verified."""
     if problem is not None:
         seen.add(problem)
-        seen.unsure.add((BACKUP_FAILED, INCOMPLETE))  # a more serious problem hides it
+        if problem.subject != UNVERIFIED:  # a more serious problem hides these
+            seen.unsure |= {(BACKUP_FAILED, INCOMPLETE), (BACKUP_FAILED, UNVERIFIED)}
 
 
 def check_expiry(seen: Observation, paused_buckets: int) -> None:

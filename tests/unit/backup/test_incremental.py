@@ -24,7 +24,7 @@ from daemon.backup.schedule import child, problems, timing, trial
 from daemon.backup.schedule.child import scheduled_name
 from daemon.backup.schedule.records import Record, Schedule, Success, Verification, decode, encode
 from daemon.config.limits import NodeLimits
-from mesh.errors import ConflictError, DamagedError, ExhaustedError, UsageError
+from mesh.errors import ConflictError, DamagedError, UsageError
 from query.errors import SqlError
 
 MESH = "aaaaaaaa1111"
@@ -120,20 +120,12 @@ def test_a_partial_load_has_its_own_advice_and_is_repeated_only_weekly_or_on_req
     assert timing.should_verify(record, DAY_MS // 2) and timing.should_verify(record, 7 * DAY_MS)
 
 
-def test_a_trial_load_without_room_is_a_warning_and_fails_no_verification(monkeypatch):
-    error, warnings = ExhaustedError("the disk is too full", code="limit.disk-mark"), []
-    monkeypatch.setattr(child.operations, "verify", lambda location, key, progress, load: load("postgres", [None]))
-    monkeypatch.setattr(child.postgres, "try_loading", lambda entry, context: error)
-    assert child._verify(None, None, None, SimpleNamespace(progress=None), warnings, None) == []
-    assert warnings == ["the verification was incomplete: the disk is too full"]
-
-
 @pytest.fixture
 def verify_tables(monkeypatch, tmp_path):
-    """A function that verifies a backup with built-in tables, and returns the faults and the warnings."""
+    """A function that verifies a backup with built-in tables, and returns the faults."""
     monkeypatch.setattr(child.operations, "verify", lambda location, key, progress, load: load("databases", iter(())))
-    context, warnings = SimpleNamespace(home=tmp_path, progress=None), []
-    return lambda: (child._verify(None, None, None, context, warnings, NodeLimits()), warnings)
+    context = SimpleNamespace(home=tmp_path, progress=None)
+    return lambda: child._verify(None, None, None, context, NodeLimits())
 
 
 @pytest.mark.parametrize(
@@ -144,16 +136,16 @@ def verify_tables(monkeypatch, tmp_path):
         ("TRIAL_S", 0.1, "took over"),
     ],
 )
-def test_a_scratch_node_that_cannot_run_fails_no_verification(monkeypatch, verify_tables, name, value, why):
+def test_a_scratch_node_that_cannot_run_is_no_sign_of_damage(monkeypatch, verify_tables, name, value, why):
     monkeypatch.setattr(trial, "SPARE_BYTES", -(1 << 60))
     monkeypatch.setattr(trial, "PROGRAM", ("sh", "-c", "read line"))
     monkeypatch.setattr(trial, name, value)
-    faults, (warning,) = verify_tables()
-    assert not faults and "the verification was incomplete" in warning and why in warning
+    (fault,) = verify_tables()
+    assert why in fault.why and not child._may_be_damage(fault)
 
 
 @pytest.mark.parametrize(("sqlstate", "is_fault"), [("42601", True), ("53100", False)])
-def test_a_table_that_does_not_load_fails_a_verification_unless_the_node_is_the_cause(
+def test_a_table_that_does_not_load_may_be_damaged_unless_the_node_is_the_cause(
     monkeypatch, verify_tables, sqlstate, is_fault
 ):
     def restore(entries, context):
@@ -162,8 +154,7 @@ def test_a_table_that_does_not_load_fails_a_verification_unless_the_node_is_the_
 
     monkeypatch.setattr(trial, "_scratch_node", lambda home, limits: nullcontext())
     monkeypatch.setattr(trial.databases, "restore", restore)
-    faults, warnings = verify_tables()
-    assert (len(faults), len(warnings)) == ((1, 0) if is_fault else (0, 1))
+    assert list(map(child._may_be_damage, verify_tables())) == [is_fault]
 
 
 def test_a_released_schedule_stays_one_of_archives():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,11 +19,13 @@ from daemon.backup.schedule import child
 from daemon.backup.schedule.child import Previous
 from daemon.backup.schedule.problems import Writer, find_problem
 from daemon.backup.schedule.records import Record, Schedule, Success
-from daemon.backup.schedule.timing import NEVER_MS, finished
+from daemon.backup.schedule.runner import verification_of
+from daemon.backup.schedule.timing import NEVER_MS, finished, should_verify
+from daemon.config.limits import NodeLimits
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.findings import Observation
 from daemon.version import FEATURE_LEVEL
-from mesh.errors import FailedError
+from mesh.errors import ExhaustedError, FailedError
 
 KEY = ArchiveKey(bytes(16), 65536, 3, bytes(32))
 
@@ -37,12 +40,14 @@ class Runs:
         self._during(context)
         return {}
 
-    def run(self, during=lambda context: None) -> str:
+    def run(self, during=lambda context: None, **options) -> str:
         self._during, last, marker = during, self.record.success, self.record.schedule.marker
         previous = Previous(last.name, last.last_complete) if last else Previous()
-        made = child.back_up(self.folder, KEY, None, self.path.parent, keep=2, previous=previous, marker=marker)
+        made = child.back_up(
+            self.folder, KEY, None, self.path.parent, keep=2, previous=previous, marker=marker, **options
+        )
         success = Success("n", 0, 0, made["location"], 0, made["warnings"], made["last_complete"])
-        self.record = finished(self.record, success, made["marker"])
+        self.record = finished(self.record, success, made["marker"], verification_of(made, success))
         return success.name
 
     def kept(self) -> list[str]:
@@ -120,6 +125,20 @@ def test_incomplete_archives_open_the_alert_and_push_out_no_complete_one(runs):
     mended = runs.run()
     assert (runs.kept(), runs.alerts()) == ([complete[2], partial[2], mended], [])
     assert {mended, runs.run(), runs.record.schedule.marker} == set(runs.folder.files())
+
+
+def test_a_verification_that_loads_no_database_has_not_passed_and_is_repeated(runs, monkeypatch):
+    no_room = ExhaustedError("the disk is too full", code="limit.disk-mark")
+    outcomes = iter([no_room, no_room, no_room, None])
+    monkeypatch.setattr(operations, "verify", lambda location, key, progress, load: load("postgres", [None]))
+    monkeypatch.setattr(child.postgres, "try_loading", lambda entry, context: next(outcomes))
+    runs.record = Record(replace(runs.record.schedule, every_s=60), 0)
+    made = [runs.run(verify_with=NodeLimits()) for _ in range(3)]
+    assert runs.alerts() == [("backup-failed", "the scheduled backup is not verified: the disk is too full")]
+    assert should_verify(runs.record, runs.record.due_ms)
+    assert runs.kept() == made[1:]
+    runs.run(verify_with=NodeLimits())
+    assert not runs.alerts() and not should_verify(runs.record, runs.record.due_ms)
 
 
 def listed(runs: Runs):

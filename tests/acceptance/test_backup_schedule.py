@@ -203,16 +203,16 @@ def test_a_deletion_in_a_bucket_with_versioning_frees_the_space(node: Daemon, mo
     assert stored() == [foreign, foreign]
 
 
-@pytest.mark.nightly
-def test_a_run_fails_while_its_disk_is_away(node: Daemon, tmp_path: Path) -> None:
+def test_status_warns_without_a_run_while_the_disk_is_away(node: Daemon, tmp_path: Path) -> None:
     (folder := tmp_path / "mounted").mkdir()
-    backup(node, "schedule", "set", folder, "--cron", "* * * * *")
+    backup(node, "schedule", "set", folder, "--cron", "@yearly")
     away = folder.rename(tmp_path / "away")
+    assert "it does not exist" in schedule_of(node)["problem"]
     folder.mkdir()
-    wait_until("status warns", lambda: "is not on the disk" in str(problems(node)), 180)
-    assert not list(folder.iterdir())
+    wait_until("status warns", lambda: "is not on the disk" in str(problems(node)))
+    assert not list(folder.iterdir()) and schedule_of(node)["last_error"] is None
     shutil.copytree(away, folder, dirs_exist_ok=True)
-    wait_until("a retry succeeds", lambda: not problems(node), 180)
+    wait_until("the warning ends", lambda: not problems(node))
     node.client.delete(PATH)
 
 

@@ -63,7 +63,7 @@ def test_a_backup_is_started_on_the_page_and_its_archive_verifies(page, mesh, fo
 
     away = folder.rename(folder.with_name("away"))
     expect(page.get_by_text("Needs attention")).to_be_visible()
-    expect(page.get_by_text(f"cannot find the backups in {folder} on n2: it does not exist")).to_be_visible()
+    expect(page.get_by_text(f"backup cannot find {folder} on n2: it does not exist")).to_be_visible()
     folder.mkdir()  # as a mount point without its disk
     expect(page.get_by_text("on n2: it is not on the disk that the schedule was set for")).to_be_visible()
     away.rename(folder)

@@ -10,7 +10,7 @@ from typing import Any
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import Member, MemberStatus
 from daemon.backup.schedule.messages import CHECK, GET_PROGRESS, LIST_ARCHIVES, RECORD, Archives, Check, Progress
-from daemon.backup.schedule.problems import RESUME, SEE, SET_AGAIN, Writer, advice_for, problem
+from daemon.backup.schedule.problems import RESUME, SEE, SET_AGAIN, Writer, advice_for
 from daemon.backup.schedule.process import CHECK_S, LIST_S, check_destination
 from daemon.backup.schedule.records import Record, Schedule
 from daemon.backup.schedule.runner import node_name, writer_of
@@ -42,14 +42,10 @@ KEY = re.compile(r"[0-9]{1,7}:[0-9]{1,2}:[0-9a-f]{32}:[0-9a-f]{64}")
 async def show_schedule(core: NodeCore, backups: BackupScheduler) -> BackupScheduleState:
     if (record := read_record(core)) is None:
         return {"schedule": None}
-    schedule, found = record.schedule, backups.problem()
     report = None
-    if record.run is not None or (schedule.is_folder and found is None):
-        report = await _report(core, backups, record.run.node if record.run else schedule.node)
-    if found is None and report is not None and report.folder_problem:
-        summary = f"cannot find the backups in {schedule.location} on {node_name(core, schedule.node)}"
-        found = problem(f"{summary}: {report.folder_problem}", f"mount its disk, or {SET_AGAIN}")
-    document = _document(core, record, found)
+    if record.run is not None or (record.schedule.is_folder and writer_of(core, record.schedule) is Writer.RUNNING):
+        report = await _report(core, backups, record.run.node if record.run else record.schedule.node)
+    document = _document(core, record, backups.problem(report))
     if record.run is not None and report is not None:
         document["progress"] = {"step": report.step, "written_bytes": report.written_bytes}
     return {"schedule": document}

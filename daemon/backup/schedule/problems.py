@@ -73,6 +73,9 @@ def find_problem(
         summary = f"the scheduled backup failed on {name_of(failure.node)}: {failure.message}"
         patience = 1 if record.failures > 1 else PATIENT if record.run is None else RETRY_PATIENCE
         return problem(summary, hint, patience, absent)
+    if record.folder_problem and writer is Writer.RUNNING:
+        summary = f"the scheduled backup cannot find {record.schedule.location} on {node}: {record.folder_problem}"
+        return problem(summary, f"mount its disk, or {SET_AGAIN}", PATIENT)
     if (checked := record.verification) is not None and checked.error and not checked.is_unfinished:
         advice = CORRECT_OBJECTS if checked.is_partial else VERIFY_AGAIN
         return problem(verification_summary(checked), advice)

@@ -87,6 +87,7 @@ class Record:
     requested_ms: int = 0  # when a user asked for a run that no node has claimed yet
     verification: Verification | None = None
     is_paused: bool = False  # it was restored, and the original mesh may still use the destination
+    folder_problem: str = ""  # why the schedule's node did not find its folder when it last looked
 
 
 def encode(record: Record) -> bytes:

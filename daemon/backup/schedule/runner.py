@@ -28,6 +28,8 @@ from mesh.names import NodeId
 
 RETRY_S = 3.0
 FOLDER_S = 1.5
+FOLDER_EVERY_S, FOLDER_PATIENT_S = 5.0, 30.0
+"""Between two checks of the schedule's folder, and the time that a sleeping disk gets to answer one."""
 PAUSE_S = 0.25
 """Between two looks at the record, because a busy mesh signals a change with every commit."""
 
@@ -43,6 +45,11 @@ class Runner:
         self.progress = Progress()
 
     async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_folder)
+            await self._follow_schedule()
+
+    async def _follow_schedule(self) -> None:
         core = self._core
         uptime_ms = int((trio.current_time() - core.started_at) * 1000)
         timer = Timer(self._me, await self._now_ms() - uptime_ms)
@@ -55,26 +62,59 @@ class Runner:
             with trio.move_on_after(pause_s):
                 await self._wait_for_change(seen)
 
-    def problem(self) -> Finding | None:
+    def problem(self, report: Progress | None = None) -> Finding | None:
+        """Find the problem. A `report` from the schedule's node has newer facts on its folder than the record."""
         try:
             record = self._record()
         except FreecloudError as error:
             return problem(f"cannot read the backup schedule: {error}")
         if record is None:
             return None
+        if report is not None:
+            record = replace(record, folder_problem=report.folder_problem)
         now_ms, writer = wall_ms() + self._clock_offset_ms, writer_of(self._core, record.schedule)
         return find_problem(record, now_ms, writer, partial(node_name, self._core), self._trouble)
 
     async def report(self) -> Progress:
         """Return the progress of this node's run, and check the schedule's folder if it is on this node."""
-        record, why = self._record(), "its disk does not answer"
-        if record is None or record.schedule.node != self._me or not record.schedule.is_folder:
+        if (schedule := self._own_folder_schedule()) is None:
             return self.progress
-        with trio.move_on_after(FOLDER_S):
-            why = await trio.to_thread.run_sync(
-                _folder_problem, record.schedule, abandon_on_cancel=True, limiter=self._folder_thread
+        return replace(self.progress, folder_problem=await self._check_folder(schedule, FOLDER_S))
+
+    def _own_folder_schedule(self) -> Schedule | None:
+        record = self._record()
+        if record is None or record.is_paused or record.schedule.node != self._me or not record.schedule.is_folder:
+            return None
+        return record.schedule
+
+    async def _check_folder(self, schedule: Schedule, limit_s: float) -> str:
+        with trio.move_on_after(limit_s):
+            return await trio.to_thread.run_sync(
+                _folder_problem, schedule, abandon_on_cancel=True, limiter=self._folder_thread
             )
-        return replace(self.progress, folder_problem=why)
+        return "its disk does not answer"
+
+    async def _watch_folder(self) -> None:
+        """Record when this node's folder goes or returns, so that the `status` of every node knows."""
+        while True:
+            seen = self._core.ledger.state.secrets.get(RECORD)
+            try:
+                if (schedule := self._own_folder_schedule()) is None:
+                    await self._wait_for_change(seen)
+                    continue
+                await self._record_folder(schedule, await self._check_folder(schedule, FOLDER_PATIENT_S))
+            except FreecloudError as error:
+                self._trouble = str(error)
+            await trio.sleep(FOLDER_EVERY_S)
+
+    async def _record_folder(self, schedule: Schedule, why: str) -> None:
+        def changed(found: Record | None) -> Record | None:
+            if found is None or found.schedule != schedule or found.folder_problem == why:
+                return None
+            return replace(found, folder_problem=why)
+
+        if changed(self._record()) is not None:
+            await change_record(self._core, changed)
 
     async def _step(self, timer: Timer) -> float:
         """Do what is due, and return the seconds until the next step."""

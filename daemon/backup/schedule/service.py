@@ -53,9 +53,9 @@ class BackupScheduler:
         self._runner = Runner(core, self._jobs)
         await self._runner.run()
 
-    def problem(self) -> Finding | None:
-        """Describe a backup that cannot run, has failed, is overdue or is incomplete."""
-        return self._runner.problem() if self._runner else None
+    def problem(self, report: Progress | None = None) -> Finding | None:
+        """Describe a backup that cannot run, has failed, is overdue, is incomplete or is not verified."""
+        return self._runner.problem(report) if self._runner else None
 
     def warnings(self) -> list[str]:
         found = self.problem()

@@ -106,7 +106,7 @@ def run(options: argparse.Namespace) -> int:
     schedule = None if options.no_wait else state["schedule"]
     if schedule and (checked := schedule["last_verification"]) and checked["error"]:
         hint = "see `freecloud backup schedule show`"
-        result = "is not verified" if checked["unfinished"] else "failed its verification"
+        result = "is not verified" if checked.get("unfinished") else "failed its verification"
         raise FailedError(f"the backup was written, but {result}", why=checked["error"], hint=hint)
     return 0
 
@@ -199,7 +199,7 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
     every_s = schedule["every_s"]
     fields = {
         "location": schedule["location"] + (f" at {schedule['endpoint']}" if schedule["endpoint"] else ""),
-        "when": f"every {_interval(every_s)}" if every_s else f"{schedule['cron']} ({schedule['timezone']})",
+        "when": f"every {_interval(every_s)}" if every_s else f"{schedule['cron']} ({schedule.get('timezone', 'UTC')})",
         "keep": _retention(schedule),
         "node": schedule["node"] or "any trusted node",
     }
@@ -222,7 +222,7 @@ def _fields(schedule: BackupSchedule) -> dict[str, str]:
             fields["last success"] += f", added {format_size(added_bytes)}"
         fields["last backup" if is_incremental else "last archive"] = success["location"]
     if verification := schedule["last_verification"]:
-        outcome = "unfinished" if verification["unfinished"] else "failed"
+        outcome = "unfinished" if verification.get("unfinished") else "failed"
         result = f"{outcome}: {verification['error']}" if verification["error"] else "passed"
         fields["last verification"] = f"{verification['at']} on {verification['node']}, {result}"
     if error := schedule["last_error"]:

@@ -187,7 +187,10 @@ def show_app(options: argparse.Namespace) -> int:
         app_settings.print_settings(settings, with_defaults=options.all)
     if jobs := app["cron"]:
         output.line("")
-        rows = [[job["name"], job["schedule"], job["timezone"], job["next_at"] or "-", job["command"]] for job in jobs]
+        rows = [
+            [job["name"], job["schedule"], job.get("timezone", "UTC"), job["next_at"] or "-", job["command"]]
+            for job in jobs
+        ]
         output.table(["cron job", "schedule", "time zone", "next run", "command"], rows)
     if runs := app["runs"]:
         output.line("")

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from cli import output
+from cli import confirmation, output
 from cli.commands.node_traffic import allowance_note
 from cli.options import about, add_exposure_flags, client_of, verb
 from cli.providers.connect import add_token_flags
@@ -120,7 +120,8 @@ def _add_ssh_flags(group: Any) -> None:
 
 
 def add_remove_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags that `nodes remove` takes for a node at a provider."""
+    """Add the flags that `nodes remove` takes for its question, and for a node at a provider."""
+    confirmation.add_terminal_flags(parser)
     add_token_flags(parser)
     parser.add_argument(
         "--keep-service", action="store_true", help="forget the node's service without deleting it at the provider"
@@ -129,15 +130,21 @@ def add_remove_flags(parser: argparse.ArgumentParser) -> None:
 
 def remove_node(options: argparse.Namespace) -> int:
     from daemon.providers.nodes_records import find_service
-    from daemon.providers.nodes_remove import remove_node
+    from daemon.providers.nodes_remove import removal_notices, remove_node
 
     if options.keep_service:
         _refuse_flags(options, ("token", "workspace"), "--keep-service takes no {}")
     client = client_of(options)
-    if find_service(client, options.name):
+    record = find_service(client, options.name)
+    shown = removal_notices(client, options.name, record)
+    for notice in shown:
+        output.warn(f"if you remove it: {notice}")
+    if confirmation.is_wanted(options) or (shown and confirmation.is_due(options)):
+        confirmation.require(f"Remove {options.name}?")
+    if record is not None:
         from cli.providers import nodes
 
-        return nodes.remove_node(options, client)
+        return nodes.remove_node(options, client, shown)
     options.token = options.workspace = None  # they must not reach the provider of some other node
 
     @cache
@@ -154,7 +161,8 @@ def remove_node(options: argparse.Namespace) -> int:
         return 0
     output.line(f"{removed['name']} was removed and cannot rejoin with the same identity")
     for notice in removed["notices"]:
-        output.warn(notice)
+        if notice not in shown:
+            output.warn(notice)
     return 0
 
 

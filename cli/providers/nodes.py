@@ -137,8 +137,8 @@ def _next_step(client: Client, added: NodeAdded) -> str:
     )
 
 
-def remove_node(options: argparse.Namespace, client: Client) -> int:
-    """Remove a node that has a service."""
+def remove_node(options: argparse.Namespace, client: Client, shown: list[str]) -> int:
+    """Remove a node that has a service. The user has seen the notices in `shown`."""
     with showing_waits():
         removed = nodes.remove_node(
             client,
@@ -155,7 +155,8 @@ def remove_node(options: argparse.Namespace, client: Client) -> int:
     output.line(f"{removed['name']} was removed{deleted}")
     output.finish()
     for notice in removed["notices"]:
-        output.warn(notice)
+        if notice not in shown:
+            output.warn(notice)
     return 0
 
 

@@ -19,8 +19,19 @@ from daemon.providers.nodes_records import (
     service_of,
 )
 from daemon.providers.session import Connect, Progress, Session
-from mesh.errors import FreecloudError, NoQuorumError, UsageError, rebuild
+from mesh.errors import FreecloudError, MissingError, NoQuorumError, UsageError, rebuild
 from scheduler.providers.catalog import PROVIDERS
+
+
+def removal_notices(client: Client, name: str, record: NodeService | None) -> list[str]:
+    """Describe what would end with a node, apart from the service in `record`. Nothing changes."""
+    if record is not None and record["state"] not in ("deploying", "connected"):
+        return []
+    try:
+        notices: list[str] = client.get(f"/v1/nodes/{segment(record['id'] if record else name)}/removal")["notices"]
+    except MissingError:  # the removal reports a wrong name, and the previous release has no preview
+        return []
+    return [notice for notice in notices if record is None or record["service_name"] not in notice]
 
 
 def remove_node(

@@ -25,7 +25,7 @@ EARLY_FEATURES = ("shards",)
 """The features whose background tasks do not wait for the level."""
 
 EARLY_REQUESTS = re.compile(
-    r"(GET|HEAD) (/healthz|/v1/status|/v1/services|/v1/nodes|/v1/nodes/[^/]+(/why)?)"
+    r"(GET|HEAD) (/healthz|/v1/status|/v1/services|/v1/nodes|/v1/nodes/[^/]+(/why|/removal)?)"
     r"|(GET|POST) /v1/recover"
     r"|DELETE /v1/nodes/[^/]+"
     r"|POST /v1/daemon/stop"

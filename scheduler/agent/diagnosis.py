@@ -37,6 +37,11 @@ WARM_UP_WHILE_DOWN_S = 10.0
 WORKER_CRASHES_MAX = 4
 """The number of different seconds in which workers of a starting run may die. Several that die together count once."""
 
+HTTP2_SETTINGS = b"\x04\x00\x00\x00\x00\x00"
+"""The type, flags and stream of the frame with which both sides begin. Source: RFC 9113 sections 3.4 and 4.1."""
+
+GRPC_PORT = 50051
+
 NAME_CHARACTERS_MAX = 30
 CAUSE_CHARACTERS_MAX = 106
 
@@ -172,6 +177,14 @@ def explain_status(path: str, status: int, host: str) -> Cause | None:
     if status == 400:
         return Cause(f"{asked}; allow the host {host} (Django: ALLOWED_HOSTS)", True, explained=True)
     return None
+
+
+def explain_http2(*, is_service: bool) -> Cause:
+    """Explain why a gRPC server fails a health check with a path, and how clients can reach it."""
+    advice = "remove health.path, which is checked with HTTP/1.1"
+    if not is_service:
+        advice = f"remove health.path, and set `kind: service` and `publish: {GRPC_PORT}`"
+    return Cause(f"the app speaks only HTTP/2, like gRPC; {advice}", certain=True, explained=True)
 
 
 def explain_front_page(text: str, status: int, *, has_volumes: bool = False) -> Cause:

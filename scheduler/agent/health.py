@@ -11,6 +11,7 @@ from typing import Protocol
 import trio
 
 from mesh.dataclass import dataclass
+from scheduler.agent.diagnosis import HTTP2_SETTINGS
 from scheduler.ports import LocalPort, socket_for
 
 STATUS_LINE_BYTES_MAX = 8192
@@ -30,6 +31,7 @@ class Failure:
     status: int = 0  # of the response, if there was one
     refused: bool = False  # nothing listens on the port
     is_front_page: bool = False  # the health check passed, but the front page failed
+    is_http2: bool = False  # the app answered with HTTP/2, as a gRPC server does
     cannot_run: bool = False  # the container lacks what its health command needs, so the check says nothing
 
 
@@ -135,6 +137,8 @@ async def _get(sock: socket.socket, path: str, headers: str) -> Failure | None:
         await trio.lowlevel.wait_readable(sock)
         chunk = sock.recv(STATUS_LINE_BYTES_MAX)
         received += chunk
+        if received.startswith(HTTP2_SETTINGS, 3):
+            return Failure("the response is HTTP/2, and the check uses HTTP/1.1", is_http2=True)
         if not chunk or len(received) > STATUS_LINE_BYTES_MAX:
             return Failure("the response is not valid HTTP")
     words = received.partition(b"\r\n")[0].split(b" ", 2)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Mapping
 from enum import Enum
 
-from scheduler.agent.diagnosis import Cause
+from scheduler.agent.diagnosis import HTTP2_SETTINGS, Cause
 
 BUSY_S_MAX = 20.0
 """An app with another port may still be loading, and open $PORT next. It gets this long unless it is idle."""
@@ -18,9 +18,6 @@ PORTS_NAMED_MAX = 3
 
 _STATUS = re.compile(rb"HTTP/1\.\d (\d{3})")
 _NODE_INSPECTOR = b"WebSockets request was expected"
-
-HTTP2_SETTINGS = b"\x04\x00\x00\x00\x00\x00"
-"""The type, flags and stream of the frame with which both sides begin. Source: RFC 9113 sections 3.4 and 4.1."""
 
 
 class Answer(Enum):

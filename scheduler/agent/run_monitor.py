@@ -14,7 +14,7 @@ from mesh.errors import FailedError
 from mesh.loop.sleep import Sleep
 from mesh.machine import TIMER_GRID_S, align_to_grid
 from scheduler.agent import evidence
-from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_front_page, explain_status
+from scheduler.agent.diagnosis import Cause, children_out_of_memory, explain_front_page, explain_http2, explain_status
 from scheduler.agent.health import Failure, HealthProbe, Probe
 from scheduler.agent.health_gate import START_S_MAX, HealthGate
 from scheduler.agent.start_record import CRASHES_MAX, STUCK_S, IdleTimer, StartRecord
@@ -287,6 +287,8 @@ class RunMonitor:
     async def _diagnose(self, failure: Failure) -> Cause | None:
         if failure.is_front_page:
             return explain_front_page(failure.text, failure.status, has_volumes=bool(self._plan.volume_app))
+        if failure.is_http2:
+            return explain_http2(is_service=self._plan.is_service)
         if not failure.refused:
             return explain_status(self._plan.health.path, failure.status, self._host)
         if isinstance(self._port, ContainerPort):

@@ -6,13 +6,13 @@ import trio
 
 from mesh.errors import FreecloudError
 from mesh.http.streams import BROKEN
-from scheduler.agent.port_choice import HTTP2_SETTINGS, Answer, classify
+from scheduler.agent.diagnosis import GRPC_PORT, HTTP2_SETTINGS
+from scheduler.agent.port_choice import Answer, classify
 from scheduler.ingress.routes import Target
 from scheduler.ingress.upstreams import UpstreamPool
 from scheduler.manifest.manifest import Manifest
 
 PROBE_S = 2.0
-GRPC_PORT = 50051
 
 FRAME_HEADER_BYTES = 9
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\x00\x00\x00" + HTTP2_SETTINGS

@@ -45,6 +45,7 @@ async def answering(answer: bytes | None) -> AsyncIterator[int]:
         (b"SSH-2.0-OpenSSH\r\n", "the response is not valid HTTP"),
         (b"HTTP/1.1 abc\r\n", "the response is not valid HTTP"),
         (b"x" * 20_000, "the response is not valid HTTP"),
+        (b"\0\0\0\x04\0\0\0\0\0", "the response is HTTP/2, and the check uses HTTP/1.1"),
         (b"", "the response is not valid HTTP"),
     ],
 )

@@ -28,7 +28,7 @@ PLAN = replace(plan_of(Assignment("web-2", "web", 2, "node", 5, 0, ""), RELEASE)
 URL = "http://web.localhost:6781/"
 
 
-async def outcome(monkeypatch, failure, *, ready_at=inf, prints=False, cpu=0.0, logs_checks=False, trial_s=inf):
+async def outcome(monkeypatch, failure, *, ready_at=inf, prints=False, cpu=0.0, logs_checks=False, trial_s=inf, why=""):
     """Run an app that fails in this way until `ready_at`. Return how its start ends, and when."""
     trio.lowlevel.current_clock().autojump_threshold = 0
     began, checked, ends = trio.current_time(), [0], []
@@ -48,6 +48,7 @@ async def outcome(monkeypatch, failure, *, ready_at=inf, prints=False, cpu=0.0, 
 
     def report(health, reason):
         if health is ReplicaHealth.HEALTHY or starts.starting(reason).startswith(CANNOT_START):
+            assert why in starts.starting(reason)
             ends.append(("healthy" if health is ReplicaHealth.HEALTHY else "given up", age()))
             scope.cancel()
 
@@ -97,6 +98,12 @@ async def test_a_busy_app_has_until_its_deadline_and_no_longer(monkeypatch, fail
 async def test_an_idle_app_is_given_up_even_if_it_logs_the_checks(monkeypatch, failure, logs_checks, after_s):
     end, when = await outcome(monkeypatch, failure, logs_checks=logs_checks)
     assert (end, after_s <= when < after_s + 3 * STUCK_S) == ("given up", True)
+
+
+@pytest.mark.autojump
+async def test_a_grpc_server_with_a_health_path_is_given_up_with_the_way_to_publish_it(monkeypatch):
+    advice = "remove health.path, and set `kind: service` and `publish: 50051`"
+    assert (await outcome(monkeypatch, Failure("HTTP/2", is_http2=True), why=advice))[0] == "given up"
 
 
 @pytest.mark.autojump

@@ -72,6 +72,8 @@ def set_secret(options: argparse.Namespace) -> int:
             output.note(f"{name} is set for {app}; apply it with `freecloud apps restart {app}` or a deploy")
         else:
             output.note(f"{name} is set; apps get the new value the next time they start")
+    if "TZ" in values and not options.pending:
+        output.note("cron jobs follow the new TZ from their app's next deploy; a restart does not move them")
     return 0
 
 

@@ -15,6 +15,7 @@ from daemon.deploys.caller import require_own_manifest
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import describe_reuse, draft_app
 from daemon.deploys.steps.checks import check_draft, stop_notices, volume_notices
+from daemon.deploys.steps.cron_zones import with_app_zone
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import Plan, Step
 from daemon.web.auth import Principal
@@ -71,6 +72,7 @@ async def plan_deploy(
 
 async def _describe(services: AppComponents, principal: Principal, draft: Draft, dockerfile_text: str | None) -> Plan:
     await check_draft(services, principal, draft)
+    draft = await with_app_zone(services, draft)
     changes = change_documents(services.ledger.state, draft.base, draft.manifest, principal)
     steps: list[Step] = []
     if draft.manifest.bucket:

@@ -13,6 +13,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.steps.checks import check_draft, require_mounts, stop_notices, volume_notices
 from daemon.deploys.steps.consent import check_data_kept
+from daemon.deploys.steps.cron_zones import TZ, with_app_zone
 from daemon.deploys.steps.releases import DEPLOY_ENTRY_TIMEOUT_S, create_release
 from daemon.deploys.steps.rollouts import pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of, check_may_have_secrets, secret_conflicts, why_unusable
@@ -96,13 +97,15 @@ async def _release_with_secrets(
 async def plan_change(services: AppComponents, caller: Caller, request: SettingsChange) -> SettingsPlan:
     """Describe the release that a change would create."""
     draft = await _first_draft(services, caller, request)
-    assert draft.base is not None
     services.scheduler.check(draft.manifest)
     name, store = draft.manifest.name, app_secrets_of(services)
     values = _usable_secrets(request, draft)
     known = store.read(name)
     secrets = [_secret_change(each, "changed" if each in known else "added") for each in sorted(values)]
     secrets += [_secret_change(each, "removed") for each in sorted(request.remove_secrets)]
+    if TZ not in (*values, *request.remove_secrets):  # the plan stores no secrets
+        draft = await with_app_zone(services, draft)
+    assert draft.base is not None
     notices = [*draft.notices, *volume_notices(services, draft), *stop_notices(services, draft)]
     if others := [each for each in store.pending(name) if each not in (*values, *request.remove_secrets)]:
         notices.append(f"the release also gets the pending changes of the secrets {', '.join(others)}")

@@ -1,4 +1,4 @@
-"""Gives the cron jobs that state no time zone the one of their app's `TZ` variable."""
+"""Gives the cron jobs that state no time zone the one of their app's `TZ` variable. No I/O."""
 
 from __future__ import annotations
 
@@ -9,49 +9,53 @@ from mesh.levels import GATE
 from scheduler.manifest.manifest import CronJob, Manifest
 from scheduler.manifest.schedule import ZONE_LEVEL, normalize_zone
 
+UTC_VALUES = ("", "UTC", "UTC0", "Etc/UTC")
 
-def with_cron_zones(manifest: Manifest, before: Manifest | None) -> Manifest:
-    """Make the jobs follow `TZ`. A schedule that the release `before` ran in UTC despite its `TZ` keeps its times.
+
+def with_cron_zones(manifest: Manifest, before: Manifest | None, variable: str) -> Manifest:
+    """Make the jobs follow `variable`, the value of TZ. A schedule that an older version deployed keeps its times.
 
     Raises:
-        UsageError: A job should follow `TZ`, which does not name a time zone.
+        UsageError: A job should follow TZ, which does not name a time zone.
     """
-    if not _variable(manifest) or not GATE.allows(ZONE_LEVEL):  # during an upgrade, all jobs stay in UTC
+    if not GATE.allows(ZONE_LEVEL):  # during an upgrade, all jobs stay in UTC
         return manifest
-    kept = set() if before is None else {(job.name, job.schedule) for job in _jobs_ignoring_variable(before)}
+    kept = {(job.name, job.schedule) for job in (before.cron if before else ()) if _ignores_variable(job)}
     jobs = []
     for job in manifest.cron:
         if job.timezone or (job.name, job.schedule) in kept:
             jobs.append(job)
         else:
-            jobs.append(replace(job, timezone=_app_zone(manifest, job), follows_app=True))
+            jobs.append(replace(job, timezone=_zone_of(variable, job), follows_app=True))
     return replace(manifest, cron=tuple(jobs))
 
 
-def zone_notices(manifest: Manifest) -> list[str]:
-    """Name the zone of each job that states none, if the app has a `TZ`."""
-    notices = [f"cron job {job.name} follows TZ: {job.timezone}" for job in manifest.cron if job.follows_app]
-    kept = "keeps its times in UTC, not in TZ; give it a `timezone` to change that"
-    return notices + [f"cron job {job.name} {kept}" for job in _jobs_ignoring_variable(manifest)]
+def zone_notices(manifest: Manifest, variable: str) -> list[str]:
+    """Name the zone of each job that states none."""
+    notices = []
+    for job in manifest.cron:
+        if job.follows_app and job.timezone:
+            notices.append(f"cron job {job.name} follows TZ: {job.timezone}")
+        elif _ignores_variable(job) and variable not in UTC_VALUES:
+            kept = "keeps its times in UTC, not in TZ; give it a `timezone` to change that"
+            notices.append(f"cron job {job.name} {kept}")
+        elif not job.timezone:
+            notices.append(f"cron job {job.name} runs in UTC")
+    return notices
 
 
-def _variable(manifest: Manifest) -> str:
-    """Return the value of TZ, or "" if the app's clock is in UTC."""
-    value = dict(manifest.env).get("TZ", "")
-    return "" if value in ("UTC", "UTC0", "Etc/UTC") else value
+def _ignores_variable(job: CronJob) -> bool:
+    return not job.timezone and not job.follows_app
 
 
-def _jobs_ignoring_variable(manifest: Manifest) -> list[CronJob]:
-    if not _variable(manifest):
-        return []
-    return [job for job in manifest.cron if not job.timezone]
-
-
-def _app_zone(manifest: Manifest, job: CronJob) -> str:
-    name = _variable(manifest).removeprefix(":").removeprefix("/usr/share/zoneinfo/")
+def _zone_of(variable: str, job: CronJob) -> str:
+    """Return the zone that TZ names, or "" for UTC. An error does not quote the value, which may be a secret's."""
+    if variable in UTC_VALUES:
+        return ""
     try:
-        return normalize_zone(name)
-    except ValueError as error:
-        hint = "set TZ to such a name, or give the job a `timezone`"
+        return normalize_zone(variable.removeprefix(":").removeprefix("/usr/share/zoneinfo/"))
+    except ValueError:
         what = f"cron job {job.name} cannot follow the variable TZ"
-        raise UsageError(what, why=str(error), hint=hint, code="app.settings") from error
+        why = "its value, from a secret, `env` or the image, is not the name of a time zone such as Europe/Berlin"
+        hint = "set TZ to such a name, or give the job a `timezone`"
+        raise UsageError(what, why=why, hint=hint, code="app.settings") from None

@@ -16,7 +16,6 @@ from consensus.ledger.records import Release
 from mesh.dataclass import dataclass
 from mesh.errors import ManifestError, MissingError, UsageError
 from scheduler.manifest.app_yaml import AppYaml
-from scheduler.manifest.cron_zones import with_cron_zones, zone_notices
 from scheduler.manifest.findings import with_earlier_findings
 from scheduler.manifest.flat_yaml import check_key, unflatten
 from scheduler.manifest.found_volumes import inherit_volumes
@@ -71,7 +70,6 @@ def draft_deploy(
         draft = _draft_redeploy(file, base, unedited, _stored_in(base, kept))
     else:
         draft = _draft_deploy(file, base, unedited, _stored_in(base, kept))
-    draft = replace(draft, notices=(*draft.notices, *zone_notices(draft.manifest)))
     if base is None or (installed := decode_manifest(base.manifest).installation) is None:
         return draft
     notice = f"this replaces {installed.title} from the catalog, so `freecloud catalog` no longer manages {base.app}"
@@ -191,7 +189,7 @@ def draft_change(
     if before.uses_main_volumes and not manifest.volume_app and not manifest.discards_files:
         manifest = replace(manifest, uses_main_volumes=True)
     manifest = _with_same_defaults(_with_same_memory(manifest, before, (*values, *removed)), before)
-    notices = zone_notices(manifest) if manifest.cron != before.cron else []
+    notices = []
     if back := [key for key in restored if key in flat]:
         source = "detection" if is_detected else "app.yaml"
         notices.append(f"{', '.join(back)}: the value from {source} applies again; unset it once more to remove it")
@@ -211,9 +209,9 @@ def _draft(name: str, written: AppYaml, stored: Stored, base: Release | None) ->
 
 def _with_inherited(manifest: Manifest, base: Release | None) -> Manifest:
     if base is None:
-        return with_cron_zones(manifest, None)
+        return manifest
     before = decode_manifest(base.manifest)
-    manifest = inherit_volumes(with_cron_zones(manifest, before), before)
+    manifest = inherit_volumes(manifest, before)
     return with_earlier_findings(with_inherited(manifest, before), before)
 
 

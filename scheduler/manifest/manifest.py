@@ -311,7 +311,7 @@ class CronJob:
     command: str
     timeout_s: float = CRON_TIMEOUT_S
     timezone: str = added(31, "")  # of `schedule`; "" is UTC
-    follows_app: bool = added(31, False)  # `timezone` is not stated, and comes from the variable TZ
+    follows_app: bool = added(31, False)  # `timezone` is not stated, and follows the variable TZ, if the app has one
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,8 @@ from scheduler.planning.scaling import replicas_after, scale_notice, stopped_not
 ROUNDS_MAX = 200
 """A round moves as many replicas as the manifest allows at once, so this is enough for some hundred replicas."""
 
+ZONE_UNKNOWN = "UTC, unless the deploy finds a TZ in the image or in new secrets"
+
 
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -79,10 +81,10 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     first = Step("~", f"release {number} of {name}" + (f" replaces {old.current}" if old else ""))
     notice = scale_notice(old, manifest, before)
     scale = [Step("~", notice)] if notice else []
-    jobs = [
-        Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {masked_text(job.command)}")
-        for job in manifest.cron
-    ]
+    jobs = []
+    for job in manifest.cron:
+        zone = job.timezone or ZONE_UNKNOWN
+        jobs.append(Step("~", f"cron job {job.name} runs at `{job.schedule}` ({zone}): {masked_text(job.command)}"))
     if view.is_stopped(name):
         return Forecast((first, *scale, Step("~", stopped_notice(name))), ())
     return Forecast((first, *scale, *told.steps, *jobs), told.reasons, told.after)

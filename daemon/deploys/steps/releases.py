@@ -16,6 +16,7 @@ from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.checks import own_servers, volume_notices
 from daemon.deploys.steps.consent import check_data_kept
+from daemon.deploys.steps.cron_zones import with_app_zone
 from daemon.deploys.steps.front_page import page_to_keep
 from daemon.deploys.steps.resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
@@ -99,6 +100,7 @@ async def release_one_app(
             images = images or ReleaseImages(services, bundle, stored, emit)
             draft = await _with_images(services, caller, draft, make_draft, images, emit)
         draft = await _guard_migration(services, draft, bundle)
+        draft = await with_app_zone(services, draft)
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, caller.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)

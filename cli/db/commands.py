@@ -93,11 +93,12 @@ def _configure_import(parser: argparse.ArgumentParser) -> None:
     add("--dates", choices=("dmy", "mdy", "ymd"), help="order of day, month and year (default: detected)")
     add("--text", action="append", default=[], metavar="COLUMN", help="create this column as text (repeatable)")
     add("--number", action="append", default=[], metavar="COLUMN", help="read this column as numbers (repeatable)")
-    add("--totals", choices=("keep", "skip"), help="what to do with a last row of totals (default: ask)")
+    add("--totals", choices=("keep", "skip"), help="what to do with totals and footnotes at the end (default: ask)")
     add("-y", "--yes", dest="allow_duplicates", action="store_true", help="add the rows even if the table has them")
     header = parser.add_mutually_exclusive_group()
     header.add_argument("--header-line", type=int, metavar="N", help="line of the header (default: detected)")
     header.add_argument("--no-header", action="store_true", help="the file has no header")
+    add("--header-rows", type=int, metavar="N", help="number of rows in the header, as with units (default: detected)")
     common_to_sql(parser)
 
 

@@ -155,10 +155,14 @@ def test_a_truncated_backup_with_a_note_on_top_is_refused(database):
 
 
 def test_surprising_decisions_are_reported(database, load):
-    status, _, said = load(
-        "Report\nname,price,weight\n,,kg\npen,(1.5),2\nink,NaN,3\nTotal,-1.5,5\n", "--totals", "skip"
-    )
+    status, _, said = load("Report\nname,price,code\n,EUR,\npen,(1.5),2\nink,NaN,x\nTotal,-1.5,\n", "--totals", "skip")
     assert status == 0
-    for note in ("skipped line 1", "weight is text, because line 3", "'NaN' in column price", "row of totals"):
+    for note in (
+        "skipped line 1",
+        "line 3 is part of the header",
+        "code is text, because line 5",
+        "'NaN' in column price",
+        "line 6, with totals",
+    ):
         assert note in said
-    assert list(database.rows("SELECT price FROM my_guests")) == [(None,), ("-1.5",), (None,)]
+    assert list(database.rows("SELECT price FROM my_guests")) == [("-1.5",), (None,)]

@@ -29,6 +29,8 @@ async def import_csv(call: Call) -> ImportedUpload:
     line = call.query("header_line")
     if line and not (line.isascii() and line.isdigit() and len(line) < 10):
         raise UsageError("parameter 'header_line' must be a line number, or 0 if the file has no header")
+    if (rows := call.query("header_rows")) and not (rows.isascii() and rows.isdigit() and len(rows) < 10):
+        raise UsageError("parameter 'header_rows' must be a number of rows")
     if (allow_duplicates := call.query("allow_duplicates", "false")) not in ("true", "false"):
         raise UsageError("parameter 'allow_duplicates' must be 'true' or 'false'")
     check_size(int(call.request.headers.get("content-length", "").lstrip("0") or "0"))
@@ -43,6 +45,7 @@ async def import_csv(call: Call) -> ImportedUpload:
 
     layout: dict[str, object] = {name: call.request.query_params.getlist(name) for name in LISTS}
     layout |= {"header_line": int(line) if line else None, "allow_duplicates": allow_duplicates == "true"}
+    layout["header_rows"] = int(rows) if rows else None
     return await import_upload(call.services.home.sql_socket, {**options, **layout}, body())
 
 
@@ -59,6 +62,7 @@ OPERATIONS = (
             ("name",),
             **dict.fromkeys(TEXTS, "string"),
             header_line="integer",
+            header_rows="integer",
             **dict.fromkeys(LISTS, "string[]"),
             allow_duplicates="boolean",
         ),

@@ -34,20 +34,25 @@ def doubt_about(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str | N
     for heading, values in columns:
         if _is_value(heading, values):
             return f"has the value {heading[:80]!r}"
-    if not rows or _has_usual_words([heading for heading, _ in columns]) or _differs_in_case(columns):
+    if not rows or has_usual_words([heading for heading, _ in columns]) or _differs_in_case(columns):
         return None
     if any(_differs_in_kind(heading, values) for heading, values in columns):
         return None
     return "looks like the rows below it"
 
 
+def is_typed(cell: str) -> bool:
+    """Check for a number, an amount, a date or a boolean."""
+    return bool(is_number_or_date(cell) or points_of_amount(cell) or read_boolean(cell))
+
+
 def _is_value(cell: str, below: Sequence[str]) -> bool:
     if YEAR.fullmatch(cell):  # a table may have a column for each year
         return all(map(YEAR.fullmatch, below)) and bool(below)
-    if is_number_or_date(cell) or points_of_amount(cell) or read_boolean(cell):
+    if is_typed(cell):
         return True
     has_same_form = _is_marked(cell) and _form(cell) in map(_form, below)
-    return has_same_form or (cell in below and not _has_usual_words([cell]))
+    return has_same_form or (cell in below and not has_usual_words([cell]))
 
 
 def _differs_in_kind(cell: str, below: Sequence[str]) -> bool:
@@ -61,11 +66,15 @@ def _differs_in_kind(cell: str, below: Sequence[str]) -> bool:
     return 2 * marked > len(values) and (not _is_marked(cell) or any(map(is_number_or_date, values)))
 
 
-def _has_usual_words(headings: Sequence[str]) -> bool:
+def has_usual_words(headings: Sequence[str]) -> bool:
     """Check for the words of a header. One among others, such as `user`, may be a value."""
     names = [plain_name(heading) for heading in headings]
-    usual = [HEADING_WORDS.issuperset(name.split("_")) or name in ("a", "b", "c") for name in names]
+    usual = [is_usual_word(name) or name in ("a", "b", "c") for name in names]
     return "name" in names or any(usual[:1]) or 2 * sum(usual) > len(usual)
+
+
+def is_usual_word(heading: str) -> bool:
+    return HEADING_WORDS.issuperset(plain_name(heading).split("_"))
 
 
 def _is_marked(cell: str) -> bool:

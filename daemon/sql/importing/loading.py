@@ -15,10 +15,11 @@ from daemon.sql.dump.dumping import literal
 from daemon.sql.dump.syntax import TABLE
 from daemon.sql.importing.columns import Column, plain_name, unique_names
 from daemon.sql.importing.duplicates import SAMPLE_ROWS, refuse_duplicates
+from daemon.sql.importing.header_rows import HEADER_ROWS_MAX, Row
 from daemon.sql.importing.notation import Evidence
 from daemon.sql.importing.questions import question
-from daemon.sql.importing.sheet import Row, Sheet
-from daemon.sql.importing.values import is_number_or_date
+from daemon.sql.importing.sheet import Sheet
+from daemon.sql.importing.totals import describe_lines, settle_totals
 from mesh.errors import FreecloudError, UsageError
 
 if TYPE_CHECKING:
@@ -30,7 +31,6 @@ COLUMNS = """\
 SELECT attname, format_type(atttypid, NULL), format_type(atttypid, atttypmod) FROM pg_catalog.pg_attribute
 WHERE attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
 
-TOTAL = re.compile(r"(grand |sub)?totals?:?|sum:?|summe:?|gesamt:?", re.IGNORECASE)
 ROWS_AT_ONCE = 1000
 PROGRESS_S = 2.0
 ESCAPES = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
@@ -50,13 +50,14 @@ class ImportOptions(NamedTuple):
     number: Sequence[str] = ()
     totals: str | None = None  # "keep" or "skip"
     allow_duplicates: bool = False
+    header_rows: int | None = None
 
     def with_answer(self, choice: Choice) -> ImportOptions:
         name, value = choice["parameter"], choice["value"]
         answer: object = value
         if name in ("text", "number"):
             answer = [*getattr(self, name), value]
-        elif name == "header_line":
+        elif name in ("header_line", "header_rows"):
             answer = int(value)
         elif name == "allow_duplicates":
             answer = True
@@ -82,7 +83,12 @@ class NoProgress:
 
 def open_sheet(path: Path, options: ImportOptions) -> Sheet:
     delimiter, encoding = delimiter_of(options), _encoding_of(options)
-    return Sheet(path, options.file, encoding=encoding, delimiter=delimiter, header_line=options.header_line)
+    line, count = options.header_line, options.header_rows
+    if count is not None and not 1 <= count <= HEADER_ROWS_MAX:
+        raise UsageError(f"--header-rows must be between 1 and {HEADER_ROWS_MAX}")
+    if line == 0 and count not in (None, 1):
+        raise UsageError("--header-rows and --no-header cannot be used together")
+    return Sheet(path, options.file, encoding=encoding, delimiter=delimiter, header_line=line, header_rows=count)
 
 
 def import_sheet(
@@ -197,7 +203,8 @@ def _examine(
     count = 0
     first: list[list[str]] = []
     last: deque[list[str]] = deque(maxlen=SAMPLE_ROWS)
-    for line, cells in _with_progress(_without_totals(sheet, totals), progress, "checked {} rows"):
+    settle_totals(sheet, totals)
+    for line, cells in _with_progress(sheet.rows(), progress, "checked {} rows"):
         count += 1
         if count <= SAMPLE_ROWS:
             first.append(cells)
@@ -209,26 +216,6 @@ def _examine(
     for column in columns:
         column.decide(Evidence(sheet.delimiter, proven, suggested))
     return count, [first, last]
-
-
-def _without_totals(sheet: Sheet, totals: str | None) -> Iterator[Row]:
-    """Yield the sheet's rows. A last row that sums up the others needs the user's choice, since it doubles each sum."""
-    previous = None
-    for row in sheet.rows():
-        if previous:
-            yield previous
-        previous = row
-    if previous is None:
-        return
-    line, cells = previous
-    label = next(cell.strip() for cell in cells if cell.strip())
-    if totals == "keep" or not TOTAL.fullmatch(label) or not any(map(is_number_or_date, cells)):
-        yield previous
-    elif totals == "skip":
-        sheet.skipped_line = line
-    else:
-        answers = ("Skip the row", "totals", "skip"), ("Import it like any other", "totals", "keep")
-        raise question(f"line {line} of {sheet.name} looks like a row of totals", f"it starts with {label!r}", answers)
 
 
 def _with_progress(rows: Iterator[Row], progress: Progress, text: str) -> Iterator[Row]:
@@ -266,8 +253,12 @@ def _report(sheet: Sheet, columns: Sequence[Column], reporter: Reporter) -> None
     """Tell the user of each decision that they might not expect."""
     for line, cells in sheet.titles:
         reporter.note(f"skipped line {line}, above the header: {' '.join(cells).strip()[:60]}")
-    if sheet.skipped_line:
-        reporter.note(f"skipped line {sheet.skipped_line}, a row of totals")
+    for line, cells in sheet.header_rows[1:]:
+        reporter.note(f"line {line} is part of the header: {' '.join(cells).strip()[:60]}")
+    if sheet.repeated_header_line:
+        reporter.note(f"skipped the rows that repeat the header, first in line {sheet.repeated_header_line}")
+    if sheet.skipped_lines:
+        reporter.note(f"skipped {describe_lines(sheet.skipped_lines)}, with totals or footnotes")
     if sheet.short_lines:
         reporter.warn(f"some rows lack their last values, which are NULL; see line {sheet.short_lines[0]}")
     for column in columns:

@@ -25,6 +25,8 @@ QUANTITY_HEADING = re.compile(
 )
 """Names of columns that hold no codes, whatever their values look like."""
 
+PHONE_HEADING = re.compile(r"(.+_)?(tel|telefon|(tele)?phone|fax)(_number|_no|nummer)?")
+
 AMOUNT = re.compile(r"-?[€$£¥₽₹]\s?(.{1,30})|(.{1,30}?)\s?(?:[€$£¥₽₹%]|EUR|USD|CHF|kr|zł|Kč)")
 
 PAIR = re.compile(r"(\d{1,9}),(\d{1,9})")
@@ -35,6 +37,8 @@ PATTERNS = {
     "round thousand": r".*[., ]000\b.*",
     "ends in 0": r".*\.\d\d0",
     "outline": r"\d{1,4}(?:\.(?:0|[1-9]\d?))?",  # a position or a version
+    "month": r"(?:1[0-2]|[1-9])\.(?:19|20)\d\d|(?:19|20)\d\d\.(?:0[1-9]|1[0-2])",
+    "phone": r"\d+(?:[. ]\d{3,})*",
     "whole float": r"\d+(?:\.0)?",  # as pandas writes a column of ids with gaps
     "below tenth": r"\d+\.\d",
     "tenth": r"\d+\.10",
@@ -75,10 +79,14 @@ class Shapes:
         """Check whether the values may be codes or lists, which a numeric type would alter."""
         if "separator" not in self.some or "whole float" in self.every:
             return False
+        if "phone" in self.every and PHONE_HEADING.fullmatch(heading):
+            return True
         if "code" in self.every and CODE_HEADING.fullmatch(heading):
             return True
         if QUANTITY_HEADING.search(heading):
             return False
+        if "month" in self.every:
+            return True
         if "outline" in self.every and {"below tenth", "tenth"} <= self.some:  # 1.9 and 1.10
             return True
         if "triples" not in self.every or "round thousand" in self.some:

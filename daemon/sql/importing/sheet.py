@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 
 from daemon.sql.importing.header import doubt_about
+from daemon.sql.importing.header_rows import HeaderSearch, Row, join_headings, likely_header
 from daemon.sql.importing.questions import question
 from daemon.sql.importing.values import is_number_or_date
 from daemon.web.problems import QuestionError
@@ -45,9 +46,6 @@ DECLARED_DELIMITER = re.compile(r'"?sep=(.)"?[\r\n]+')
 AS_TEXT = re.compile(r'="([^"]*)"')
 """The formula with which programs keep a spreadsheet from dropping leading zeros."""
 
-Row = tuple[int, list[str]]
-"""The line on which a row starts, and its cells."""
-
 
 class Sheet:
     """A CSV file with its detected encoding, delimiter and header.
@@ -55,14 +53,22 @@ class Sheet:
     Args:
         name: The file as the user named it.
         header_line: The line of the header; None to find it, 0 if there is none.
+        header_rows: The number of rows in the header; None to find it.
 
     Raises:
         UsageError: The file is not CSV.
-        QuestionError: Its encoding or its delimiter is unclear.
+        QuestionError: Its encoding, its delimiter or the end of its header is unclear.
     """
 
     def __init__(
-        self, path: Path, name: str, *, encoding: str | None, delimiter: str | None, header_line: int | None
+        self,
+        path: Path,
+        name: str,
+        *,
+        encoding: str | None,
+        delimiter: str | None,
+        header_line: int | None,
+        header_rows: int | None = None,
     ) -> None:
         self._path, self.name = path, name
         self._encoding = encoding or self._find_encoding()
@@ -74,25 +80,32 @@ class Sheet:
         sample = list(islice(self._rows(self.delimiter), SAMPLE_ROWS))
         if not sample:
             raise UsageError(f"{name} is empty")
-        self._header_line, self.header = self._choose_header(sample, header_line)
-        if len(self.header) > 1 and all(cell.startswith(" ") for cell in self.header[1:] if cell):
-            self._skips_spaces = any(self.header[1:])
-            self._header_line, self.header = self._choose_header(
-                list(islice(self._rows(self.delimiter), SAMPLE_ROWS)), self._header_line
-            )
-        self.titles = [(line, cells) for line, cells in sample if line < self._header_line]
-        self.header_doubt = None if header_line is not None else self._doubt_header(sample)
+        first = sample[likely_header(sample)][1] if header_line is None else self._rows_from(header_line)[0][1]
+        if header_line != 0 and any(first[1:]) and all(cell.startswith(" ") for cell in first[1:] if cell):
+            self._skips_spaces = True
+            sample = self._rows_from(0)
+        self.header_rows = self._choose_header(sample, header_line, header_rows)
+        self.header = join_headings([cells for _, cells in self.header_rows])
+        self._header_line = self.header_rows[-1][0]
+        self.titles = [(line, cells) for line, cells in sample if line < self.header_rows[0][0]]
+        is_settled = header_line is not None or header_rows is not None or len(self.header_rows) > 1
+        self.header_doubt = None if is_settled else self._doubt_header(sample)
         """The question to ask if the header may be a row of values; an existing table's columns can settle it."""
-        self.skipped_line = 0
-        """A row that is not to be imported."""
+        self.skipped_lines: set[int] = set()
+        """The rows that are not to be imported."""
+        self.repeated_header_line = 0
+        """The first line that repeats the header, as in files that were joined."""
         self.short_lines: list[int] = []
         """The first few lines that have fewer cells than the header."""
 
     def rows(self) -> Iterator[Row]:
-        """Yield the rows below the header, each with as many cells as it. Empty rows are left out."""
-        width = len(self.header)
+        """Yield the rows below the header, each as wide as it. Empty rows and copies of the header are left out."""
+        width, headings = len(self.header), [cells for _, cells in self.header_rows]
         for line, cells in self._rows(self.delimiter):
-            if line <= self._header_line or line == self.skipped_line:
+            if line <= self._header_line or line in self.skipped_lines:
+                continue
+            if cells in headings and len(cells) > 1:
+                self.repeated_header_line = self.repeated_header_line or line
                 continue
             if len(cells) < width:
                 if len(self.short_lines) < 3 and line not in self.short_lines:
@@ -173,14 +186,21 @@ class Sheet:
             raise question(f"cannot tell how many columns {self.name} has", why, answers)
         return True
 
-    def _choose_header(self, sample: list[Row], line: int | None) -> Row:
+    def _rows_from(self, line: int) -> list[Row]:
+        """Return a sample that starts at this line, or at the first row for 0."""
+        rows = list(islice((row for row in self._rows(self.delimiter) if row[0] >= line), SAMPLE_ROWS))
+        if line and (not rows or rows[0][0] != line):
+            raise UsageError(f"line {line} of {self.name} is not the start of a row", hint="check --header-line")
+        return rows
+
+    def _choose_header(self, sample: list[Row], line: int | None, count: int | None) -> list[Row]:
         if line == 0:
-            return 0, [""] * max(len(cells) for _, cells in sample)
-        if line is not None:
-            if (row := next((row for row in self._rows(self.delimiter) if row[0] == line), None)) is None:
-                raise UsageError(f"line {line} of {self.name} is not the start of a row", hint="check --header-line")
-            return row
-        return _likely_header(sample)
+            return [(0, [""] * max(len(cells) for _, cells in sample))]
+        rows = sample if line is None else self._rows_from(line)
+        places = HeaderSearch(rows, self.name, is_fixed=line is not None).find(count)
+        if places.stop > len(rows):
+            raise UsageError(f"{self.name} has too few rows for a header of {count}", hint="check --header-rows")
+        return [rows[place] for place in places]
 
     def _doubt_header(self, sample: list[Row]) -> QuestionError | None:
         line = self._header_line
@@ -201,15 +221,6 @@ def _encoding_question(what: str, error: UnicodeDecodeError) -> QuestionError:
         (f"{label}: {sample.decode(name, 'replace')}", "encoding", name) for name, label in LEGACY_ENCODINGS.items()
     ]
     return question(what, "the file does not say which encoding it has", answers)
-
-
-def _likely_header(sample: list[Row]) -> Row:
-    """Return the first row that fills all columns, or that fills most of them with words. A title fills fewer."""
-    counts = [sum(bool(cell.strip()) for cell in cells) for _, cells in sample]
-    for row, count in zip(sample, counts, strict=True):
-        if count == max(counts) or (2 * count > max(counts) and not any(map(is_number_or_date, row[1]))):
-            return row
-    raise AssertionError("some row has the most cells")
 
 
 def _without_formula(cell: str) -> str:

@@ -42,6 +42,7 @@ def read(tmp_path):
                     raise
                 options = options.with_answer(problem(question)["choices"][answers[asked]])
         assert asked == len(answers)
+        run.names = [column["name"] for column in imported["columns"]]
         columns = zip(imported["columns"], zip(*database.copied, strict=True), strict=True)
         return [" ".join((column["type"], *values)) for column, values in columns]
 
@@ -77,6 +78,7 @@ def read(tmp_path):
         ("fruit,shade\nApple,Red\n", ["text Apple", "text Red"]),
         ("Crop,2023\nRye,12\n", ["text Rye", "bigint 12"]),
         ("Q1,Q2\n1,2\n", ["bigint 1", "bigint 2"]),
+        ("Monat;Tel;n\n10.2024;555.1230;0,5\n", ["text 10.2024", "text 555.1230", "numeric 0.5"]),
         ("Here it is:\n```csv\na,b\nx,1\n```\n", ["text x", "bigint 1"]),
         ('a,b\nx,"```\n```"\ny,z\n', ["text x y", "text ```\\n``` z"]),
     ],
@@ -89,6 +91,17 @@ def test_a_file_with_one_reading_needs_no_question(read, content, columns):
     ("content", "readings"),
     [
         ("a;b\n1.1;1.250\n1.2;40\n", ["numeric 1.250 40", "bigint 1250 40", "text 1.250 40"]),
+        ("a;b\n10.2024;1.250\n11.2024;40\n", ["numeric 1.250 40", "bigint 1250 40", "text 1.250 40"]),
+        ("Sales report,Q1\nproduct,weight\n,kg\npen,1\n", ["bigint 1", "bigint 1", "text weight kg 1"]),
+        ("city,population\nStadt,Einwohner\nRom,1\nOslo,4\n", ["bigint 1 4", "bigint 1 4", "text Einwohner 1 4"]),
+        ("Staff list,Internal\nname,city\nAnn,Rome\n", ["text Rome", "text Rome"]),
+        (",age,score\nAnn,absent,sick\nBo,1,2\n", ["bigint 2", "bigint 2", "text sick 2"]),
+        ("a,b\nx,10\ny,25\n,35\n", ["bigint 10 25", "bigint 10 25 35"]),
+        ("a,b\nx,10\ny,25\nAverage,17.5\n", ["bigint 10 25", "numeric 10 25 17.5"]),
+        ("a,b\nx,10\ny,25\nz,102\nEverything,137\n", ["bigint 10 25 102", "bigint 10 25 102 137"]),
+        ("a;b\nx;1 €\nGesamtsumme;1 €\n", ["text 1 €", "text 1 € 1 €"]),
+        ("a,b\nx,1\nSubtotal,1\ny,2\nSubtotal,2\nTotal,3\n\nSource: shop\n", ["bigint 1 2"]),
+        ("a,b\n1,10\n2,25\nMade with care\n", ["bigint 10 25", "bigint 10 25 \\N"]),
         ("a,b\n1.1,1.250\n1.2,40\n", ["numeric 1.250 40", "bigint 1250 40", "text 1.250 40"]),
         ("a;b\n0,5;10.200\n1;10.201\n", ["bigint 10200 10201", "text 10.200 10.201"]),
         ('a,b\nx,"38,40"\n', ["numeric 38.40", "text 38,40"]),
@@ -109,6 +122,52 @@ def test_a_file_with_one_reading_needs_no_question(read, content, columns):
 )
 def test_each_answer_to_a_question_gives_its_reading(read, content, readings):
     assert [read(content, answer)[-1] for answer in range(len(readings))] == readings
+
+
+@pytest.mark.parametrize(
+    ("header", "names"),
+    [
+        ("name,price,weight\n,EUR,kg", "name price weight"),
+        ("name,price,weight\n[-],[ct],(troy oz)", "name price weight"),
+        ("name,price,weight\n----,-----,------", "name price weight"),
+        ("Item,Price,Price\n,EUR,USD", "item price_eur price_usd"),
+        ("Name,Sales,\n,2023,2024", "name sales_2023 sales_2024"),
+        ("Report\nName,Price,\n,net,gross\n,EUR,EUR", "name price_net price_gross"),
+        ("Sales report,,Draft\nname,net,gross", "name net gross"),
+        ("Account:,12345,EUR\nPeriod:,Jan,2024\nname,net,gross", "name net gross"),
+    ],
+)
+def test_a_header_of_several_rows_with_one_reading_needs_no_question(read, header, names):
+    assert read(f"{header}\npen,1,2\nink,4,5\n") == ["text pen ink", "bigint 1 4", "bigint 2 5"]
+    assert read.names == names.split()
+
+
+def test_merged_cells_above_equal_headings_tell_them_apart(read):
+    assert read(",2023,,2024,\nRegion,Q1,Q2,Q1,Q2\nNorth,1,2,3,4\n")[-1] == "bigint 4"
+    assert read.names == ["region", "2023_q1", "2023_q2", "2024_q1", "2024_q2"]
+
+
+def test_the_header_of_a_second_file_is_no_row(read):
+    assert read("name,n\nx,1\nname,n\ny,2\n") == ["text x y", "bigint 1 2"]
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "name,age\nAnn,unknown\nBo,31\nCy,40",
+        "name,price\npen,#DIV/0!\nink,1\npad,2",
+        "key,value\nhost,localhost\nport,5432\ntries,3",
+        "name,size\nShirt,M\nPants,32\nShoes,42",
+        "name,born,\nAnn,1990,1991\nBo,1985,1986",
+        "unit,factor\nm,1\nkm,1000",
+        "name,n\na,50\nb,100\nc,150\nd,300",
+        "film,year\nAlien,1979\nUp,2009\nTotal Recall,1990",
+        "name,age\nAnn,3\nBo,4\nMax,7\nZoe,",
+        "grade,n\nGood,10\nPoor,3\nAverage,20",
+    ],
+)
+def test_an_odd_first_or_last_row_of_values_is_imported_without_a_question(read, content):
+    assert len(read(content)[1].split()) == len(content.splitlines())
 
 
 def test_numbers_with_commas_and_no_header_may_be_one_column_or_two(read):

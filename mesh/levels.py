@@ -1,7 +1,7 @@
 """The oldest supported feature level, and the gate that keeps newer formats out of a mesh that is still at it.
 
 Everything that a node stores or sends passes through `mesh.versioned.Codec`. Its encoders call `GATE.require` for each
-message kind, field and enumeration member that the next level adds, so features do not check the level themselves.
+message kind, field and enumeration member that the next level adds, so a new feature needs no check of its own.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class LevelGate:
         return self._read_level()
 
     def allows(self, level: int) -> bool:
-        """Return whether this level's formats may be used. It is for those that do not pass through a codec."""
+        """Return whether this level's formats may be used, so that an older operation can do without them."""
         current = self._read_level()
         return current is None or current >= level
 

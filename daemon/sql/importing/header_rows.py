@@ -117,7 +117,8 @@ class HeaderSearch:
         if len(words) != 1:
             return bool(words)
         ((at, values),) = words.items()
-        if has_spans or is_units(row) or is_usual_word(row[at]) or not _is_word(row[0]):
+        has_units = is_units(row) or is_units(self._rows[place + 1])
+        if has_spans or has_units or is_usual_word(row[at]) or not _is_word(row[0]):
             return True
         is_unit = len(row[at]) > 1 and UNIT.fullmatch(row[at]) is not None
         is_label = is_unit or (len(row[at]) > 2 and SPOILED_NUMBER.search(row[at]) is None)

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
         Apps,
         AppStopped,
         AppSummary,
+        CronJob,
         LogLine,
         PublishedApp,
         RestartLine,
@@ -187,11 +188,7 @@ def show_app(options: argparse.Namespace) -> int:
         app_settings.print_settings(settings, with_defaults=options.all)
     if jobs := app["cron"]:
         output.line("")
-        rows = [
-            [job["name"], job["schedule"], job.get("timezone", "UTC"), job["next_at"] or "-", job["command"]]
-            for job in jobs
-        ]
-        output.table(["cron job", "schedule", "time zone", "next run", "command"], rows)
+        _print_jobs(jobs)
     if runs := app["runs"]:
         output.line("")
         _print_runs(runs)
@@ -226,6 +223,14 @@ def list_runs(options: argparse.Namespace) -> int:
     else:
         _print_runs(answer["runs"])
     return 0
+
+
+def _print_jobs(jobs: list[CronJob]) -> None:
+    rows = [
+        [job["name"], job["schedule"], job.get("timezone", "UTC"), job["next_at"] or "-", job["command"]]
+        for job in jobs
+    ]
+    output.table(["cron job", "schedule", "time zone", "next run", "command"], rows)
 
 
 def _print_runs(runs: list[Run]) -> None:

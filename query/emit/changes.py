@@ -15,6 +15,7 @@ from query import types
 from query.bound.bound import Bound, BoundQuery, BoundSource, Choice, ColumnOf, CommonScan, Constant, Joined, TableScan
 from query.bound.bound_changes import BoundChange, OnConflict
 from query.bound.bound_parts import within
+from query.bound.serial_columns import SerialColumn, serial_column
 from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Table
@@ -66,6 +67,7 @@ class EmittedChange:
     conflict: EmittedConflict | None = None
     concerns_others: bool = True  # a rule between rows may speak of it: a unique key, or a reference
     firing: Firing | None = None  # None: it fires no trigger, not even through a referential action
+    serial: SerialColumn | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +136,7 @@ class ChangeEmitter(Emitter):
             isinstance(change.rows, Joined),
             conflict,
             change.conflict is not None or self._concerns_others(change, table),
+            serial=serial_column(change, table),
         )
 
     def _changed(self, change: BoundChange) -> frozenset[int]:

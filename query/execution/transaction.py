@@ -28,11 +28,12 @@ from query.execution.concurrency.acquisition import (
     take_changed,
     take_rows,
     take_table,
+    take_without_waiting,
     wait_for,
 )
 from query.execution.concurrency.holders import Holder, Scope, as_parent
 from query.execution.concurrency.locked_rows import LockedRows, RowLockConflict
-from query.execution.concurrency.locks import KEY_SHARE, NO_LOCK, UPDATE, Rows
+from query.execution.concurrency.locks import KEY_SHARE, NO_LOCK, UPDATE, Keys, Rows
 from query.execution.concurrency.races import RaceDetector
 from query.execution.concurrency.table_locks import WRITING
 from query.execution.planning.implied_reads import read_by_rules
@@ -258,18 +259,36 @@ class Transaction:
         undo()
         await self.tools.sequences.fetch(sequence, needed)
 
-    def _may_carry_values(self, found: Several[Changed]) -> bool:
-        """Return whether an autocommit statement can leave the reservation of its predicted values to its commit.
+    def may_carry_values(self, found: Several[Changed]) -> bool:
+        """Return whether an autocommit statement is of the kind whose commit can reserve its predicted values.
 
-        It must be a small INSERT into a stored table, which cannot wait for a key or fail because of a wrong value.
+        It must be a small, plain INSERT into a stored table, which cannot fail later because of a wrong value.
         """
-        if len(found) != 1 or self._objects or self.timing.put_off:
+        if len(found) != 1 or self._objects or self.timing.put_off or not self.tools.sequences.can_carry:
             return False
-        (change,), locks = found, self.tools.locks
+        (change,) = found
         if self.is_temporary(change.table.oid) or not 0 < len(change.outcome.rows) <= CARRIED_ROWS_MAX:
             return False
+        return bool(scope_of(change.written, change.table, self.catalog))
+
+    def _carry_values(self, keys: Keys, found: Several[Changed]) -> bool:
+        """Try to leave the reservation of an autocommit statement's predicted values to its commit.
+
+        The statement must not wait for a lock, because the values may turn out to belong to the lock's holder.
+        """
+        if not self.may_carry_values(found):
+            return False
+        (change,), keeper, values = found, self.tools.locks.keeper, self.tools.sequences
         scope = scope_of(change.written, change.table, self.catalog)
-        return bool(scope) and (locks.keeper.permits.covers(scope) if locks.keeper else not locks.have_keys)
+        needs_no_locks = keeper.permits.covers(scope) if keeper else not (keys or self.timing.referring)
+        if needs_no_locks:
+            values.allow_correction(change.written.serial, len(change.outcome.rows))
+            return True
+        if self.timing.referring or self.locked.found or self.locked.wanted:  # it may still wait for those rows
+            return False
+        if not (has_locks := take_without_waiting(self, found, keys)):
+            values.note_miss()
+        return has_locks
 
     def restart(self, sequences: Several[tuple[int, int]]) -> None:
         """Restart sequences within this transaction, given (oid, start value) pairs."""
@@ -355,10 +374,7 @@ class Transaction:
             if self.is_read_only and not self.is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
         version, races = self.tools.overlay.version, RaceDetector(self.tools, (each.table for each in changes))
-        again, draws = (
-            partial(self._again, version),
-            Draws(self.tools, changes, self._may_carry_values if is_last else None),
-        )
+        again, draws = partial(self._again, version), Draws(self.tools, changes)
         self.locked.skip_none()
         job = self.tools.runner.replay.restartable(job)
         while True:
@@ -370,7 +386,9 @@ class Transaction:
                 self.locked.begin_statement()
                 find, error = partial(self._checked, job, settling), None
                 try:
-                    found = await draws.run(find, again)
+                    found = await draws.run(
+                        find, again, partial(self._carry_values, settling.keys) if is_last else None
+                    )
                 except SqlError as raised:
                     in_the_way = settling.keys.get(NO_LOCK) if raised.sqlstate in ("23503", "23505") else None
                     is_race = races.may_have_missed_conflict(changes, raised, in_the_way or {})

@@ -414,7 +414,9 @@ class SqlSession:
         if plan.read is None or plan.steps:
             done, returned = await transaction.carry_out(plan, tuple(parameters), is_last=is_last)
             if is_last:
+                prediction = state.tools.sequences.correctable
                 await self.finish()
+                returned = returned if prediction is None else prediction.corrected(returned)
             return carried_out(plan.tag(done), plan.columns, returned)
         if is_asking:
             return await read_asking(state, plan, parameters, transaction)

@@ -217,10 +217,11 @@ class Reserve:
 @SQL.message("sql.reserving-commit", level=31)
 @dataclass(frozen=True, slots=True)
 class ReservingCommit:
-    """Reserves sequence values like `Reserve`, and applies a commit that has predicted them, if it was right.
+    """Reserves sequence values like `Reserve`, and applies a commit that has predicted them.
 
-    The result is "FIRST LAST 1" if the commit was applied. It is "FIRST LAST 0" if the prediction was wrong or the
-    commit was refused, and the proposer then repeats its statement with these values.
+    If the prediction was wrong, the reserved values replace the predicted ones in `column`. The result is
+    "FIRST LAST 1" if the commit was applied. It is "FIRST LAST 0" if the values could not be replaced or the commit
+    was refused, and the proposer then repeats its statement with these values.
     """
 
     sequence: int
@@ -228,6 +229,8 @@ class ReservingCommit:
     definition: int
     first: int  # the predicted one
     commit: bytes  # a `Commit` that can be applied in one step
+    column: int = 0  # the only one that depends on the values: each inserted row has one there; 0: there is none
+    highest: int = 0  # the largest value of that column's type
 
 
 @SQL.message("sql.release", level=31)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import msgpack
+
 from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import FIRST_OID, Sequence
 from query.store.catalog import Catalog
-from query.store.entries import Release, Reserve, SetSequence
+from query.store.entries import Commit, Release, Reserve, ReservingCommit, SetSequence
 from query.store.refusals import NotApplied, stale
 
 LEVEL = 31
@@ -52,6 +56,25 @@ class Sequences:
         last = first + (count - 1) * sequence.increment
         self._put(sequence.oid, last, is_called=True)
         return first, last
+
+    def corrected(self, entry: ReservingCommit, commit: Commit, first: int, last: int) -> Commit | None:
+        """Return a carried commit with the values that were reserved for it, or None if it cannot have them.
+
+        Raises:
+            ValueError, TypeError or IndexError: The entry is malformed.
+        """
+        if first == entry.first:
+            return commit
+        count = (last - first) // self._find(entry.sequence).increment + 1
+        if not entry.column or len(commit.tables) != 1 or count < entry.count:
+            return None
+        if max(abs(first), abs(last)) > entry.highest:
+            return None
+        (changes,) = commit.tables
+        rows, place = list(map(list, msgpack.unpackb(changes.inserted))), changes.columns.index(entry.column)
+        for row in rows:
+            row[place] += first - entry.first
+        return replace(commit, tables=(replace(changes, inserted=msgpack.packb(rows)),))
 
     def release(self, unused: Release) -> None:
         """Move a sequence back before its last reserved values, unless later ones have been reserved."""

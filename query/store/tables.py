@@ -206,12 +206,16 @@ class StoreTables:
                 continue
             try:
                 first, last = self._sequences.reserve(Reserve(entry.sequence, entry.count, entry.definition))
+                commit = self._sequences.corrected(entry, carried[place], first, last)
             except NotApplied as reason:
                 results[place] = reason.refused
                 continue
+            except _MALFORMED as error:
+                results[place] = self._senseless(error)
+                continue
             reserved[place] = f"{first} {last}"
-            if first == entry.first:
-                left[place] = carried[place], entry.commit
+            if commit is not None:
+                left[place] = commit, entry.commit
         results.update(zip(left, self._run_each(list(left.values()), context), strict=True))
         for place, values in reserved.items():
             results[place] = done(f"{values} {int(isinstance(results.get(place), Done))}")

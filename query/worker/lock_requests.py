@@ -143,7 +143,7 @@ class ClaimingTransaction(FastPathTransaction):
             if not all(map(only_inserts, changes)):  # see `Draws.precede_rows`
                 self.tools.sequences.drop_overtaken()
 
-    def _may_carry_values(self, found: Sequence[Changed]) -> bool:
+    def may_carry_values(self, found: Sequence[Changed]) -> bool:
         """Never, because it claims its keys afterwards."""
         return False
 

@@ -52,7 +52,7 @@ class SqlNode(StandaloneStore):
         self._mesh, self._node, self._nodes, self._nursery = mesh, mesh.nodes[name], nodes, nursery
         self._seat, self._results, self._is_confirmed, self._id = self._node.agreeing, {}, False, node_id(name)
         self.leader, self.configuration = self._seat.group.leader, self._seat.group.configuration
-        self.barriers = 0
+        self.barriers = self.proposals = 0
         tables = self._seat.parts[PART]
         tables.run = partial(self._apply_to_both, tables.run)
         self.sessions = Sessions(self)
@@ -98,6 +98,7 @@ class SqlNode(StandaloneStore):
             await self.wait_index(answer.revision, deadline=deadline)
             tell(self._results[answer.revision])
 
+        self.proposals += 1
         self._node.propose(ForPart(PART, entry), 5, partial(self._nursery.start_soon, tell_when_applied))
         return True
 

@@ -104,10 +104,37 @@ def test_a_sequence_value_travels_with_the_commit_or_beside_the_locks(tmp_path):
         await say(session, "BEGIN")
         in_block = [await trips(text) for text in (insert, "SELECT nextval('t_id_seq')")]
         await say(session, "COMMIT")
+        assert await trips(insert) < await trips("INSERT INTO t VALUES (-1)") + 0.5
         for _ in range(STREAM + 1):  # until the node has a cached insert lock
             await trips(insert)
         one_entry = await trips("INSERT INTO t VALUES (0)")
         assert max(*in_block, await trips(insert)) < one_entry + 0.5
+
+    run_with_sql(mesh, tmp_path, test)
+
+
+@pytest.mark.parametrize("text", ["INSERT INTO t DEFAULT VALUES", "INSERT INTO t DEFAULT VALUES RETURNING id"])
+def test_inserts_through_two_nodes_at_once_take_one_entry_each(tmp_path, text):
+    mesh, drawn = Mesh(3), []
+
+    async def insert(session, count):
+        prepared = await session.prepare(text, ())
+        for _ in range(count):
+            await ask(session, prepared)
+            current = session.state.tools.sequences.current  # `lastval()` would cost a round trip
+            drawn.append((current[current[0]],))
+
+    async def test(nodes):
+        both = nodes[mesh.leader], nodes[mesh.followers[0]]
+        sessions = [await node.sessions.begin("freecloud", "freecloud", {}) for node in both]
+        await say(sessions[0], "CREATE TABLE t (id serial PRIMARY KEY)")
+        await insert(sessions[1], STREAM + 1)  # until the follower has a cached insert lock
+        before = sum(node.proposals for node in both)
+        async with trio.open_nursery() as nursery:
+            for session in sessions:
+                nursery.start_soon(insert, session, 10)
+        assert sum(node.proposals for node in both) - before == 20
+        assert await say(sessions[0], "SELECT id FROM t ORDER BY id") == sorted(drawn)
 
     run_with_sql(mesh, tmp_path, test)
 

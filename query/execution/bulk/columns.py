@@ -8,9 +8,10 @@ from itertools import repeat
 from typing import Any
 
 from query import types
-from query.bound.bound import Apply, Bound, BoundQuery, BoundSelect, ColumnOf, Constant, Input, Output, Relabel
+from query.bound.bound import Apply, Bound, BoundQuery, BoundSelect, ColumnOf, Input, Output, Relabel
 from query.bound.bound_changes import BoundChange
 from query.bound.bound_parts import rewritten, within
+from query.bound.serial_columns import SEQUENCE_STATE, count_sequence_calls, serial_type
 from query.bound.volatile import VOLATILE
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column
@@ -32,10 +33,7 @@ DrawValues = Callable[[int], list[int]]
 FITTING = frozenset(("varchar", "bpchar", "numeric", "timestamp_scale", "timestamptz_scale"))
 """The casts to a column's type modifier. COPY has applied it while reading the field."""
 
-NEXTVAL = frozenset(("nextval_oid", "nextval_identity"))
-SEQUENCE_STATE = frozenset(("currval_oid", "lastval"))
 PER_ROW = VOLATILE | SEQUENCE_STATE | {"value_aside"}
-NARROWING = {"int84": numbers.INT4, "int82": numbers.INT2}
 
 
 class ColumnPlan:
@@ -53,11 +51,11 @@ class ColumnPlan:
         self._serial: tuple[int, numbers.IntegerType] | None = None
         once: dict[int, Bound] = {}
         each: dict[int, Bound] = {}
-        uses = sum(call.function in NEXTVAL | SEQUENCE_STATE for call in within((insert.values, insert.checks), Apply))
+        uses = count_sequence_calls((insert.values, insert.checks))
         for number, value in insert.values:
             if (place := _field_of(value, table.columns[number - 1], targets)) is not None:
                 self._copied[number] = place
-            elif uses == 1 and (kind := _serial_type(value)) is not None:
+            elif uses == 1 and (kind := serial_type(value)) is not None:
                 self._serial, once[number] = (number, kind), value
             elif within(value, Input) or any(call.function in PER_ROW for call in within(value, Apply)):
                 each[number] = value
@@ -129,17 +127,6 @@ def _field_of(value: Bound, column: Column, targets: Sequence[Column]) -> int | 
     if isinstance(value, Apply) and value.function in FITTING and value.typmod == column.typmod:
         value = value.arguments[0]
     return value.number - 1 if isinstance(value, Input) and targets[value.number - 1] == column else None
-
-
-def _serial_type(value: Bound) -> numbers.IntegerType | None:
-    """Return the integer type of a value that is just a sequence's next one."""
-    kind = numbers.INT8
-    if isinstance(value, Apply) and value.function in NARROWING:
-        kind, value = NARROWING[value.function], value.arguments[0]
-    match value:
-        case Apply(arguments=(Constant(value=int()),)) if value.function in NEXTVAL:
-            return kind
-    return None
 
 
 def _stored(column: Column, values: Sequence[Any]) -> Sequence[Value]:

@@ -60,6 +60,17 @@ async def take_changed(
     return other
 
 
+def take_without_waiting(transaction: Transaction, found: Sequence[Changed], keys: Keys) -> bool:
+    """Lock all keys of an autocommit INSERT at once, or none. On a follower, only a granted guess can provide them."""
+    locks, holder = transaction.tools.locks, transaction.holder
+    if locks.keeper is not None:
+        return not locks.keeper.missing(holder, wants_of(transaction, found, keys))
+    layer = new_layer(transaction)
+    if (other := locks.take_keys(holder, keys, is_last=True)) is not None:
+        locks.release(holder, kept=layer)
+    return other is None
+
+
 async def is_late(transaction: Transaction, found: Sequence[Changed], races: RaceDetector) -> bool:
     """Return whether a statement got its locks too late and must restart: its rows or keys had already changed.
 

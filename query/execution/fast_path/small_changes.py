@@ -38,6 +38,7 @@ class SmallChange:
         "parents",
         "read",
         "scope",
+        "serial",
         "sharded",
         "strength",
         "table",
@@ -60,6 +61,7 @@ class SmallChange:
         """The unique key on which a DELETE takes a dummy lock, or 0; see `ConstraintChecker.note_removal`."""
         self.draws = not NEXTVAL.isdisjoint(written.functions)
         """Whether it calls `nextval`."""
+        self.serial = written.serial
         self.has_simple_locks = not (self.concerns_others or self.freed_key or self.draws)
         """Whether it locks only its table and its rows, and finding those rows has no effects."""
         self.touched = written.changed if written.kind == "update" else None

@@ -52,31 +52,27 @@ async def run_drawing[T](
             values.drop_predicted()
         await reserve()  # a wrong value may have caused the error
         raise
-    if not (is_carried is not None and values.can_carry and is_carried(found)):
+    if not (is_carried is not None and is_carried(found)):
         await reserve()
     return found
 
 
 class Draws:
-    """Runs the attempts of one INSERT, UPDATE or DELETE, which may draw sequence values.
+    """Runs the attempts of one INSERT, UPDATE or DELETE, which may draw sequence values."""
 
-    Args:
-        is_carried: See `run_drawing`.
-    """
-
-    def __init__(
-        self,
-        tools: SessionResources,
-        changes: Sequence[EmittedChange],
-        is_carried: Callable[[list[Changed]], bool] | None,
-    ) -> None:
-        self._tools, self._is_carried = tools, is_carried
+    def __init__(self, tools: SessionResources, changes: Sequence[EmittedChange]) -> None:
+        self._tools = tools
         functions = [name for each in changes for name in each.functions]
         self._predicts = may_predict(functions) and all(each.firing is None for each in changes)
         self._checks_rows = not NEXTVAL.isdisjoint(functions) and not all(map(only_inserts, changes))
         self._first_stamp: int | None = None
 
-    async def run(self, find: Callable[[], list[Changed]], again: Callable[[], object]) -> list[Changed]:
+    async def run(
+        self,
+        find: Callable[[], list[Changed]],
+        again: Callable[[], object],
+        is_carried: Callable[[list[Changed]], bool] | None,
+    ) -> list[Changed]:
         """Make one attempt; see `run_drawing`."""
 
         def job() -> list[Changed]:
@@ -85,9 +81,7 @@ class Draws:
                 self._first_stamp = _newest_stamp(found)
             return found
 
-        return await run_drawing(
-            self._tools, job, again, predicts=self._predicts, is_write=True, is_carried=self._is_carried
-        )
+        return await run_drawing(self._tools, job, again, predicts=self._predicts, is_write=True, is_carried=is_carried)
 
     def precede_rows(self, found: Sequence[Changed]) -> bool:
         """Return whether a row has changed since the first attempt, and so may hold a later value than those drawn.

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection
+from collections.abc import Sequence as Several
+from itertools import product
+from typing import cast
 
 from mesh.dataclass import dataclass
+from query.bound import serial_columns
 from query.bound.volatile import VOLATILE
 from query.catalog.definitions import Sequence
 from query.emit.functions import sql_name
+from query.prepared import Row
 
-NEXTVAL = frozenset(map(sql_name, ("nextval_oid", "nextval_identity")))
+NEXTVAL = frozenset(map(sql_name, serial_columns.NEXTVAL))
 
 WITH_EFFECTS = frozenset(map(sql_name, VOLATILE - {"gen_random_uuid", "clock_timestamp"}))
 """The SQLite functions whose calls a later statement or another session can notice."""
@@ -19,6 +24,9 @@ _UNREPEATABLE = WITH_EFFECTS - NEXTVAL - {sql_name("drandom")}
 
 STREAK = 8
 """After this many reservations in a row, a process expects to make the next one too, and reads no stored position."""
+
+RECOVERY = 8
+"""After a wrong prediction, this many reservations must pass before the process trusts its predictions again."""
 
 
 def may_predict(functions: Collection[str]) -> bool:
@@ -35,12 +43,25 @@ class Prediction:
         entry: The Raft index of the sequence's definition.
     """
 
-    __slots__ = ("count", "entry", "first", "queue", "sequence")
+    __slots__ = ("count", "entry", "first", "queue", "sequence", "serial", "shift")
 
     def __init__(self, sequence: Sequence, entry: int, first: int) -> None:
         self.sequence, self.entry, self.first, self.count = sequence, entry, first, 0
         self.queue: deque[int] | None = None
         """The session's queue of reserved values, once the prediction has proved right."""
+        self.serial: serial_columns.SerialColumn | None = None
+        """The column in which the commit may replace the values."""
+        self.shift = 0
+        """The amount that the commit has added to each value."""
+
+    def corrected(self, returned: Several[Row]) -> Several[Row]:
+        """Return the RETURNING rows of the committed statement, with the values that it really got."""
+        if self.serial is None or not self.shift:
+            return returned
+        rows = [list(row) for row in returned]
+        for row, place in product(rows, self.serial.returned):
+            row[place] = cast(int, row[place]) + self.shift
+        return [tuple(row) for row in rows]
 
     def appendleft(self, value: int) -> None:
         """Take a value back from a restarted statement. Only one that was reserved may be drawn again."""
@@ -81,6 +102,7 @@ class Forecast:
         self.stored_next = stored_next
         self._positions: dict[int, _Position] = {}
         self._open: set[Prediction] = set()
+        self._distrusted: dict[int, int] = {}  # for how many more reservations
 
     def begin(self, sequence: Sequence, entry: int) -> Prediction:
         """Start a prediction after those of other sessions, which will probably be reserved first."""
@@ -105,6 +127,15 @@ class Forecast:
         known = self._positions.get(oid)
         streak = known.streak + 1 if known is not None and known.next_value == reserved.start else 0
         self._positions[oid] = _Position(entry, reserved.stop, streak)
+        if left := self._distrusted.pop(oid, 1) - 1:
+            self._distrusted[oid] = left
+
+    def note_miss(self, oid: int) -> None:
+        """Record that a prediction was wrong, or that a competing statement had locked its value."""
+        self._distrusted[oid] = RECOVERY
+
+    def is_trusted(self, oid: int) -> bool:
+        return oid not in self._distrusted
 
     def forget(self, oid: int) -> None:
         self._positions.pop(oid, None)

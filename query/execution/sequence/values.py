@@ -2,7 +2,8 @@
 
 `nextval` runs inside a SQLite statement and cannot wait, and the number of calls is not known beforehand. A statement
 that can be repeated therefore runs on *predicted* values, and then reserves as many as it used. If it gets others, it
-restarts with those. Any other statement aborts with `NoValueLeft`, reserves more values, and restarts.
+restarts with those, unless its commit has put them into its rows. Any other statement aborts with `NoValueLeft`,
+reserves more values, and restarts.
 
 No value outlives its statement, unless the sequence has a CACHE. Anything that repositions a sequence, such as
 `setval`, rewrites its catalog entry, which every statement checks, so every session notices that its values are void.
@@ -25,6 +26,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.levels import GATE
 from query.access import Access, harmless
+from query.bound.serial_columns import SerialColumn
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import CATALOG, Sequence
 from query.errors import SqlError
@@ -242,6 +244,8 @@ class SequenceValues:
         is_right = block.entry == prediction.entry and values[: prediction.count] == prediction.values
         if is_right:
             prediction.queue, values = block.unused, values[prediction.count :]
+        else:
+            self._forecast.note_miss(block.sequence.oid)
         block.unused.extend(values)
         return is_right
 
@@ -257,15 +261,36 @@ class SequenceValues:
         """Whether a commit entry can reserve the predicted values."""
         return len(self._predictions) == 1 and GATE.allows(LEVEL)
 
+    @property
+    def is_trusted(self) -> bool:
+        """Whether the predicted values are likely to be right."""
+        return all(map(self._forecast.is_trusted, self._predictions))
+
+    def note_miss(self) -> None:
+        for oid in self._predictions:
+            self._forecast.note_miss(oid)
+
+    def allow_correction(self, serial: SerialColumn | None, rows: int) -> None:
+        """Let the commit of an INSERT of this many rows replace its predicted values. It must not have locked them."""
+        for prediction in self._predictions.values():
+            if prediction.count == rows:  # otherwise a CACHE has provided some
+                prediction.serial = serial
+
+    @property
+    def correctable(self) -> Prediction | None:
+        """The prediction whose values the commit may replace."""
+        return next((each for each in self._predictions.values() if each.serial is not None), None)
+
     def carried(self, commit: bytes) -> tuple[bytes, Callable[[str], bool]]:
-        """Return an entry that reserves the predicted values, and applies the commit if they were right.
+        """Return an entry that reserves the predicted values, and applies the commit if they were right or correctable.
 
         Also return the function that takes the entry's result, and returns whether the commit was applied.
         """
         ((oid, prediction),) = self._predictions.items()
         block = self._blocks[oid]
         reserve = block.request(prediction.count)
-        entry = ReservingCommit(reserve.sequence, reserve.count, prediction.entry, prediction.first, commit)
+        column, highest = (prediction.serial.number, prediction.serial.highest) if prediction.serial else (0, 0)
+        entry = ReservingCommit(oid, reserve.count, prediction.entry, prediction.first, commit, column, highest)
         return SQL.encode(entry), partial(self._take_result, prediction, block)
 
     def _take_result(self, prediction: Prediction, block: _Block, answer: str) -> bool:
@@ -273,7 +298,11 @@ class SequenceValues:
         values = self._note(block, first, last)
         if self._predictions.get(block.sequence.oid) is not prediction:  # the client has gone
             return bool(is_committed)
+        if first != prediction.first:
+            self.note_miss()
         if is_committed:
+            prediction.shift, prediction.first = first - prediction.first, first
+            self.current[block.sequence.oid] = prediction.values[-1]
             return self._settle(prediction, block, values)
         self.drop_predicted()
         block.unused.extend(values)

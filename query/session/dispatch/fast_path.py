@@ -219,6 +219,7 @@ def _alone_now(
         state.transaction = None
         transaction.end()
         return None if count is None else _when_free(state, transaction, count, again, tell)
+    state.tools.sequences.allow_correction(small.serial, count)
     for sequence in state.tools.sequences.predicted:
         tell = partial(_after_prediction, state, sequence, again, tell)
     is_newest = bool(small.read.tables)  # otherwise the catalog was not checked

@@ -1,7 +1,8 @@
 """Runs a follower's statement once before its read barrier, only to guess its locks (`query.locking.guesses`).
 
 The trial is undone as for a restart, and its rows and errors are discarded. The sequence values that it predicts are
-reserved while the guess is under way. A statement that could leave any other trace gets no trial.
+reserved while the guess is under way, unless the statement's commit can do that. A statement that could leave any
+other trace gets no trial.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ async def caught_up_and_locked(
     tables = tables_deciding(plan.parts[-1].does.text, is_insert=is_insert)
     basis, currval = Basis(store_index(state.connection.sqlite), tables), dict(tools.sequences.current)
     try:
-        wants = _likely_locks(state, prepared, tuple(parameters), transaction)
+        wants = _likely_locks(state, prepared, tuple(parameters), transaction, is_last=is_last)
         new_layer(transaction)
         answered = OneShotFuture[FreecloudError | None]()
         guess = Guess(tools.locks, tools.access, holder, answered.set_result)
@@ -103,7 +104,12 @@ async def caught_up_and_locked(
 
 
 def _likely_locks(
-    state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], transaction: Transaction
+    state: SessionState,
+    prepared: PreparedStatement,
+    inputs: Sequence[Value],
+    transaction: Transaction,
+    *,
+    is_last: bool,
 ) -> Sequence[Want]:
     """Run a statement on this node's copy, undo its writes, and return its locks; none if it fails or is slow."""
     connection, version = state.connection, state.tools.overlay.version
@@ -119,7 +125,7 @@ def _likely_locks(
         state.require(transaction, prepared.plan.privileges)
         transaction.check_plan(is_strict=True)
         with state.tools.sequences.predicting():
-            return state.tools.runner.run_now(partial(_run, prepared.plan, inputs, transaction))
+            return state.tools.runner.run_now(partial(_run, prepared.plan, inputs, transaction, is_last=is_last))
     except SqlError, NoValueLeft, apsw.Error:  # the real run decides
         transaction.give_back()
         return ()
@@ -129,11 +135,14 @@ def _likely_locks(
         transaction.locked.begin_statement()
 
 
-def _run(plan: Plan, inputs: Sequence[Value], transaction: Transaction) -> Sequence[Want]:
+def _run(plan: Plan, inputs: Sequence[Value], transaction: Transaction, *, is_last: bool) -> Sequence[Want]:
     executor = transaction.settling()
     found: Sequence[Changed] = ()
     if plan.change is not None:
         found = executor.change(plan.change, inputs)
     elif plan.read is not None:
         list(transaction.tools.connection.run(plan.read, inputs))
+    is_carried = is_last and transaction.may_carry_values(found) and not transaction.timing.referring
+    if is_carried and transaction.tools.sequences.is_trusted:
+        transaction.give_back()  # the real run predicts the same values again
     return wants_of(transaction, found, executor.keys) if has_few_rows(transaction, found, executor.keys) else ()

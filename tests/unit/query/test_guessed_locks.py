@@ -172,12 +172,26 @@ async def test_a_trial_wastes_no_sequence_value_and_other_sessions_stay_in_order
     nodes, _, follower = await start("CREATE TABLE s (id serial PRIMARY KEY, before bigint)")
     other, insert = await nodes.at(1), "INSERT INTO s (before) VALUES (NULL) RETURNING id"
     assert await say(follower, insert) == [(1,)]
+    await do(follower, "BEGIN")
     async with guessing(nodes, follower, insert) as rows:
         assert await say(other, insert) == [(3,)]
     assert rows == [(2,)]
     assert await say(other, insert) == [(4,)]
     text = "INSERT INTO s (before, id) VALUES (currval('s_id_seq'), 99) RETURNING before, nextval('s_id_seq')"
     assert await say(follower, text) == [(2, 5)]
+
+
+async def test_a_guess_gives_up_a_predicted_value_that_another_session_has_reserved(start):
+    nodes, leader, follower = await start("CREATE TABLE s (id serial PRIMARY KEY)")
+    insert = "INSERT INTO s DEFAULT VALUES RETURNING id"
+    await do(leader, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+    async with trio.open_nursery() as nursery, guessing(nodes, follower, insert) as rows:
+        nursery.start_soon(say, leader, insert)
+        while not leader.state.tools.runner.waits_for:
+            await trio.testing.wait_all_tasks_blocked()
+    assert rows == [(2,)]
+    await do(leader, "COMMIT")
+    assert await say(follower, "SELECT id FROM s ORDER BY id") == [(1,), (2,)]
 
 
 async def test_a_value_from_a_trial_is_not_used_after_setval(start):

@@ -14,6 +14,7 @@ from mesh.errors import NoQuorumError, OutcomeUnknown, UnavailableError
 from mesh.levels import GATE, MINIMUM_LEVEL
 from query.copying.transfer import FromClient
 from query.errors import SqlError
+from query.execution.sequence.forecast import STREAK
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.entries import SQL
@@ -85,6 +86,89 @@ async def test_nodes_in_turn_get_consecutive_values_with_few_entries(tmp_path: P
         assert await say(there, "SELECT last_value FROM t_id_seq") == [(turn * count,)]
 
 
+async def mispredict(here: SqlSession, there: SqlSession, sequence: str = "t_id_seq") -> None:
+    """Draw `STREAK + 2` values, so that `here` expects the next one to be the last of them."""
+    for session in [here] * (STREAK + 1) + [there]:
+        await say(session, f"SELECT nextval('{sequence}')")
+
+
+NEXT = STREAK + 3
+
+MISPREDICTED = [  # the columns after `id`, the rest of the INSERT, its result, the rows, and the entries
+    ("n int", "(n) VALUES (0)", [], [(NEXT, 0)], 1),
+    ("n int", "(n) VALUES (0), (1) RETURNING n, id, *", [(0, NEXT, NEXT, 0), (1, NEXT + 1, NEXT + 1, 1)], None, 1),
+    ("n int CHECK (n = 0)", "(n) SELECT 0 RETURNING id", [(NEXT,)], [(NEXT, 0)], 1),
+    ("n int", "(n) VALUES (0) RETURNING id * 2", [(2 * NEXT,)], [(NEXT, 0)], 2),
+    ("n int", "(n) VALUES (0) RETURNING lastval()", [(NEXT,)], [(NEXT, 0)], 2),
+    ("n int", "(n) VALUES (currval('u_id_seq'))", [], [(NEXT, NEXT)], 2),
+    ("n int", "(n) VALUES (nextval('u_id_seq'))", [], [(NEXT, NEXT + 1)], 2),
+    ("n int GENERATED ALWAYS AS (-id) STORED", "DEFAULT VALUES", [], [(NEXT, -NEXT)], 2),
+    ("n int CHECK (id > 0)", "(n) VALUES (0)", [], [(NEXT, 0)], 2),
+]
+
+
+@pytest.mark.parametrize("case", MISPREDICTED, ids=lambda case: f"{case[0]} {case[1]}")
+async def test_a_commit_corrects_values_that_nothing_depends_on(
+    tmp_path: Path, case: tuple[str, str, list[object], list[object] | None, int]
+) -> None:
+    columns, rest, returned, rows, entries = case
+    store, here, there = await two_nodes(tmp_path)
+    await say(here, f"CREATE TABLE u (id serial PRIMARY KEY, {columns})")
+    await mispredict(here, there, "u_id_seq")
+    store.entries.clear()
+    if returned:
+        assert await say(here, f"INSERT INTO u {rest}") == returned
+    else:
+        await run(here, f"INSERT INTO u {rest}")
+    assert len(store.entries) == entries
+    assert await say(there, "SELECT * FROM u ORDER BY id") == (rows or [(NEXT, 0), (NEXT + 1, 1)])
+    assert await say(here, "SELECT currval('u_id_seq') = last_value FROM u_id_seq") == [(True,)]
+
+
+@pytest.mark.parametrize(
+    ("change", "sqlstate"),
+    [
+        (f"INSERT INTO t VALUES ({NEXT}, 0)", "23505"),
+        (f"ALTER TABLE t ADD CHECK (id < {NEXT})", "23514"),
+        (f"ALTER SEQUENCE t_id_seq MAXVALUE {NEXT - 1}", "2200H"),
+        (f"ALTER SEQUENCE t_id_seq AS bigint RESTART {2**31 + 1 - NEXT}", "22003"),
+    ],
+)
+async def test_a_value_fails_even_if_the_predicted_one_would_not(tmp_path: Path, change: str, sqlstate: str) -> None:
+    _, here, there = await two_nodes(tmp_path)
+    await say(here, change)
+    await mispredict(here, there)
+    assert await refusal(here, INSERT) == sqlstate
+
+
+async def test_a_commit_does_not_correct_cached_values(tmp_path: Path) -> None:
+    _, here, there = await two_nodes(tmp_path)
+    await say(here, "ALTER SEQUENCE t_id_seq CACHE 2")
+    for session in [here] * (2 * STREAK + 1) + [there]:
+        theirs = await run(session, "SELECT nextval('t_id_seq')")
+    returned = await say(here, f"{INSERT}, (1) RETURNING id")
+    assert {(theirs,), (theirs + 1,)}.isdisjoint(returned)
+    assert await say(there, "SELECT id FROM t ORDER BY id") == returned
+
+
+async def test_an_insert_beside_an_open_one_takes_one_entry_and_waits_only_for_its_own_value(tmp_path: Path) -> None:
+    store, here, there = await two_nodes(tmp_path)
+    opener = await here.state.shared.begin("freecloud", "freecloud", {})
+    for text in ("BEGIN", INSERT):
+        await say(opener, text)
+    store.entries.clear()
+    assert (await run(here, INSERT), len(store.entries)) == (2, 1)
+    await mispredict(here, there)
+    await say(opener, f"INSERT INTO t VALUES ({NEXT + 1}, 0), ({NEXT + 3}, 0)")
+    assert await run(here, INSERT) == NEXT + 2
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(say, here, INSERT)
+        while not here.state.tools.runner.waits_for:
+            await trio.testing.wait_all_tasks_blocked()
+        await say(opener, "ROLLBACK")
+    assert await say(here, "SELECT id FROM t ORDER BY id") == [(2,), (NEXT + 2,), (NEXT + 3,)]
+
+
 @pytest.mark.parametrize("begin", ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ"])
 async def test_open_transactions_get_values_in_the_order_of_their_statements(tmp_path: Path, begin: str) -> None:
     _, here, there = await two_nodes(tmp_path)
@@ -124,7 +208,7 @@ async def test_lagging_nodes_and_lost_leaders_repeat_or_lower_no_value(tmp_path:
     for text in SCHEMA:
         await say(sessions[0], text)
     log.catch_up_all()
-    log.fault, finished = 0.05, list[int]()
+    log.fault, finished, inserted = 0.05, list[int](), set[object]()
 
     async def keep_drawing(session: SqlSession) -> None:
         for text in [INSERT, f"{INSERT} RETURNING id", "SELECT nextval('t_id_seq')", LOOP] * 5:
@@ -132,11 +216,15 @@ async def test_lagging_nodes_and_lost_leaders_repeat_or_lower_no_value(tmp_path:
             with suppress(NoQuorumError, OutcomeUnknown, UnavailableError):
                 finished.append(value := await run(session, text))
                 assert value > before
+                if INSERT in text:
+                    inserted.add((value,))
 
     async with trio.open_nursery() as nursery:
         for session in sessions:
             nursery.start_soon(keep_drawing, session)
     assert len(set(finished)) == len(finished) > 20
+    log.fault = 0.0
+    assert inserted <= set(await say(sessions[0], "SELECT id FROM t"))
 
 
 @pytest.mark.parametrize(("table", "entries_max"), [("t", 3), ("audited", 10)])

@@ -9,7 +9,7 @@ import pytest
 
 from query.catalog.definitions import Sequence
 from query.errors import SqlError
-from query.store.entries import SQL, Reserve, SetSequence
+from query.store.entries import SQL, Commit, Reserve, ReservingCommit, SetSequence, TableChanges
 from query.types import INT8
 from tests.unit.query.store.script import Script, words
 
@@ -66,3 +66,11 @@ def test_nobody_takes_what_there_is_not(script: Script, sequence: int, count: in
     with pytest.raises(SqlError):
         take(script, sequence, count)
     assert take(script, UP.oid, 1) == "1 1"
+
+
+@pytest.mark.parametrize("rows", [b"", b"\x01", b"\x91\x90", b"\x91\x91\xc0", b"\x91\x80"])
+def test_rows_that_cannot_be_corrected_are_refused(script: Script, rows: bytes) -> None:
+    script.store.part._tables._on_malformed = lambda error: None
+    commit = SQL.encode(Commit((), (TableChanges(30000, 1, (1,), inserted=rows),)))
+    with pytest.raises(SqlError, match="invalid change"):
+        script.store.apply(SQL.encode(ReservingCommit(UP.oid, 1, 0, 4, commit, column=1, highest=9)))

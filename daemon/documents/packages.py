@@ -35,7 +35,7 @@ class LockedDependency(TypedDict):
 class DependencyLock(TypedDict):
     """The versions that every node installs for one list of dependencies."""
 
-    file: str  # The list's path in the source, or `build` for what the build command installs with pip
+    file: str  # The list's path, a lock file's name, a package manager, or `build` for what pip installs in the build
     packages: list[LockedDependency]  # With dependencies, sorted by name
 
 

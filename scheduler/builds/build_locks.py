@@ -1,4 +1,4 @@
-"""Keeps one build to the versions that the mesh has recorded for its PyPI and npm packages.
+"""Keeps one build to the versions that the mesh has recorded for its packages and package managers.
 
 Each list of dependencies has a key, which is a digest of the files that decide what it allows. An install follows the
 lock of that key, and afterwards proposes what it has installed. If another node has recorded other versions meanwhile,
@@ -8,7 +8,7 @@ the build starts again.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import dropwhile
 
@@ -37,6 +37,16 @@ class DependencyList:
     title: str  # its file, or "build" for what the build command installs with pip
     inputs: str  # a digest of the files that decide which versions it allows
     needs_build: bool = False
+    is_optional: bool = False  # the build may not need a lock, so it neither waits for one nor warns without one
+
+
+def joined_versions(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Collect the versions of each package in a lock file, without the pairs that a listing cannot hold."""
+    found: dict[str, set[str]] = {}
+    for name, version in pairs:
+        if re.fullmatch(r"[!-~]+ [!-~]+", f"{name} {version}"):
+            found.setdefault(name, set()).add(version)
+    return {name: ",".join(sorted(versions)) for name, versions in found.items()}
 
 
 def lock_key(plan: ReplicaPlan, listed: DependencyList) -> str:
@@ -78,11 +88,14 @@ class BuildLocks:
         """Return the lock that an install of this list must follow, if there is one."""
         key = lock_key(self._plan, listed)
         if self._source is not None and key not in self._followed:
-            self._followed[key] = await self._source.find(self._plan, key, needs_build=listed.needs_build)
+            if not listed.is_optional:
+                self._followed[key] = await self._source.find(self._plan, key, needs_build=listed.needs_build)
+            elif (lock := await self._source.look_up(self._plan, key)) is not None:
+                self._followed[key] = lock
         return self._followed.get(key)
 
     async def check_reused(self, listed: DependencyList, versions: Mapping[str, str]) -> None:
-        """Raise SupersededError if a copy of an earlier install has other versions than the lock."""
+        """Raise SupersededError if a finished install, or the copy of one, has other versions than the lock."""
         lock = await self.find(listed)
         if lock is not None and lock.conflicts(versions):
             raise self._superseded(listed)
@@ -107,7 +120,8 @@ class BuildLocks:
         followed = self._followed.get(own.key)
         recorded = await self._source.record(own) or followed
         if recorded is None:
-            self._log.note(f"{STEP_BEGIN}Warning: {self._unrecorded(listed)}")
+            if not listed.is_optional:
+                self._log.note(f"{STEP_BEGIN}Warning: {self._unrecorded(listed)}")
         elif differing := recorded.conflicts(versions):
             if followed is None or not followed.conflicts(versions):
                 raise self._superseded(listed)

@@ -1,4 +1,4 @@
-"""The interface through which builds read and record the versions of their PyPI and npm packages."""
+"""The interface through which builds read and record the versions of their packages."""
 
 from __future__ import annotations
 
@@ -24,6 +24,9 @@ class LockSource(Protocol):
         Args:
             needs_build: The build command installs these packages.
         """
+
+    async def look_up(self, plan: ReplicaPlan, key: str) -> DependencyLock | None:
+        """Return the recorded lock if it is at hand, without a quorum and without making a trusted node choose."""
 
     async def record(self, lock: DependencyLock) -> DependencyLock | None:
         """Propose a lock, and return the one that the mesh has for its key then; None if none can be recorded."""

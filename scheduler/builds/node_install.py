@@ -9,14 +9,15 @@ import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import trio
 
 from mesh.errors import FailedError
 from scheduler.builds import node_cache
-from scheduler.builds.build_locks import BuildLocks
-from scheduler.builds.fetched_tools import fetch_tool
+from scheduler.builds.build_locks import BuildLocks, DependencyList
+from scheduler.builds.fetched_tools import Tool, fetch_tool
 from scheduler.builds.lock_source import refresh_id
 from scheduler.builds.node_project import (
     MANAGERS,
@@ -26,10 +27,17 @@ from scheduler.builds.node_project import (
     manager_package,
     read_node_project,
 )
-from scheduler.builds.node_versions import WRITES_LOCK, NodeList, lists_of_project, locked_install, record_reused
+from scheduler.builds.node_versions import (
+    WRITES_LOCK,
+    NodeList,
+    json_object,
+    lists_of_project,
+    locked_install,
+    record_reused,
+)
 from scheduler.builds.own_versions import node_version
 from scheduler.builds.programs import SYSTEM_PATH
-from scheduler.builds.workspace import Workspace, build_error
+from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED
 
 NOT_SAVED = "the next build will install the dependencies again, because "
@@ -76,8 +84,8 @@ async def install_node(workspace: Workspace, locks: BuildLocks, lists: Sequence[
         raise build_error(f"{install} needs node, which this node does not have; {_ADD_NODE}")
     is_own = workspace.has_program(project.manager)
     if not is_own:
-        await _fetch_manager(workspace, project, project.manager)
-    await _fetch_other_managers(workspace, project)
+        await _fetch_manager(workspace, locks, project, project.manager)
+    await _fetch_other_managers(workspace, locks, project)
     try:
         await _install_with_any_version(workspace, locks, lists, project, install, is_own=is_own)
     except FailedError as error:
@@ -108,11 +116,11 @@ async def _install_with_any_version(
         if error.stable_code != BUILD_FAILED or not is_unfit:
             raise
         workspace.log.note(f"this node's {project.manager} cannot install the project")
-        await _fetch_manager(workspace, project, project.manager)
+        await _fetch_manager(workspace, locks, project, project.manager)
         await _install(workspace, locks, lists, project, install)
 
 
-async def fetch_build_managers(workspace: Workspace) -> None:
+async def fetch_build_managers(workspace: Workspace, locks: BuildLocks) -> None:
     """Fetch the package manager of a build that installs Node.js packages itself, as in `cd web && pnpm install`."""
     build = workspace.plan.build
     found = re.search(rf"(?:\bcd +([\w./-]+) *(?:&&|;|\n)\s*|^|[\n;&|(]\s*)(?:{'|'.join(MANAGERS)})(?= |$)", build)
@@ -123,19 +131,14 @@ async def fetch_build_managers(workspace: Workspace) -> None:
         project = await trio.to_thread.run_sync(read_node_project, workspace.source, name)
     except FailedError:
         return  # the build may create the file, and otherwise reports it
-    await _fetch_other_managers(workspace, project)
+    await _fetch_other_managers(workspace, locks, project)
 
 
-async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: str) -> None:
+async def _fetch_manager(workspace: Workspace, locks: BuildLocks, project: NodeProject, manager: str) -> None:
     if not workspace.has_program("npm"):
         raise build_error(f"{project.folder / 'package.json'} needs npm, which this node does not have; {_ADD_NODE}")
-    package = manager_package(project, manager)
-    scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
-    install = ("npm", "install", "--global", "--loglevel=error", *scripts)
-    command: Sequence[str] = (*install, package, "--prefix")
-    if expected := declared_hash(project, package):
-        command = ("/bin/sh", "-c", WITH_HASH, package, *expected, *install, "--prefix")
-    await fetch_tool(workspace, package, command, workspace.install_variables(), version_of=workspace.tools.name)
+    tool = _manager_tool(project, manager)
+    await fetch_tool(workspace, locks, tool, workspace.install_variables(), version_of=workspace.tools.name)
     if manager == "pnpm":
         # Recent versions would reinstall before each script, because a replica's copy has another path.
         workspace.export({"pnpm_config_verify_deps_before_run": "false", "pnpm_config_update_notifier": "false"})
@@ -145,7 +148,27 @@ async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: st
         _configure_berry(workspace, project)
 
 
-async def _fetch_other_managers(workspace: Workspace, project: NodeProject) -> None:
+def _manager_tool(project: NodeProject, manager: str) -> Tool:
+    package = manager_package(project, manager)
+    name = package.rpartition("@")[0]
+    scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
+    install = ("npm", "install", "--global", "--loglevel=error", *scripts)
+
+    def command(recorded: str) -> Sequence[str]:
+        if expected := declared_hash(project, package):
+            return "/bin/sh", "-c", WITH_HASH, package, *expected, *install, "--prefix"
+        return *install, f"{name}@{recorded}" if recorded else package, "--prefix"
+
+    def version_in(folder: Path) -> str:
+        text = read_source_file(folder, f"lib/node_modules/{name}/package.json") or ""
+        return str(json_object(text).get("version", ""))
+
+    # Bun runs the app too. The others only install what a lock file names, so no node waits for their versions.
+    listed = DependencyList(package, "", needs_build=manager != project.manager, is_optional=manager != "bun")
+    return Tool(name, listed, command, version_in)
+
+
+async def _fetch_other_managers(workspace: Workspace, locks: BuildLocks, project: NodeProject) -> None:
     """Fetch managers that the project declares or that its commands call. It may well run without them."""
     commands = [workspace.plan.build, *(str(project.scripts.get(name, "")) for name in ("build", "start"))]
     called = re.findall(r"(?:^|[\n;&|(])\s*(\w+)(?= |$)", "\n".join(commands))
@@ -159,7 +182,7 @@ async def _fetch_other_managers(workspace: Workspace, project: NodeProject) -> N
         is_wanted = manager in (declared_manager(project.package)[0], *called) and manager not in dependencies
         if is_wanted and not workspace.has_program(manager):
             try:
-                await _fetch_manager(workspace, project, manager)
+                await _fetch_manager(workspace, locks, project, manager)
             except FailedError as error:
                 if error.stable_code != BUILD_FAILED:
                     raise

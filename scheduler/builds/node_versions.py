@@ -6,7 +6,6 @@ A recorded file names no registry and no credential, so each node downloads from
 from __future__ import annotations
 
 import json
-import os
 import posixpath
 import re
 import zlib
@@ -20,7 +19,7 @@ import trio
 from consensus.ledger.features.packages import DependencyLock
 from mesh.dataclass import dataclass
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.builds.build_locks import BuildLocks, DependencyList, SupersededError
+from scheduler.builds.build_locks import BuildLocks, DependencyList, SupersededError, joined_versions
 from scheduler.builds.node_project import LOCK_FILES, table
 from scheduler.builds.store import digest
 from scheduler.builds.trees import file_hash, hash_files
@@ -98,11 +97,11 @@ def read_node_lists(source: Path, installed: Sequence[str]) -> list[NodeList]:
 
 def _dependencies(source: Path, name: str) -> str:
     """Return the parts of a package.json that choose versions, so that a new script or version number keeps them."""
-    package = _json_object(read_source_file(source, name) or "")
+    package = json_object(read_source_file(source, name) or "")
     return json.dumps({key: value for key, value in package.items() if _CHOOSES_VERSIONS.search(key)}, sort_keys=True)
 
 
-def _json_object(text: str) -> dict[str, Any]:
+def json_object(text: str) -> dict[str, Any]:
     """Parse a file, or return nothing. The package manager reports an invalid one, if it needs it."""
     try:
         document = json.loads(text)
@@ -154,7 +153,7 @@ def written_lock(source: Path, project: NodeList) -> WrittenLock | None:
         if LOCK_FILES[name] == "npm":
             text, versions = _without_registry(text, project.urls)
         else:
-            versions = _listed_versions(text)
+            versions = joined_versions(_LOCKED_PACKAGE.findall(text))
         for number, credential in enumerate(project.credentials):
             text = text.replace(f"://{credential}", f"://<credential {number}>")
         text = re.sub(r"(?<=://)[^/\s\":]+:[^/\s\"]+@", "", text)  # what remains is from the node's own settings
@@ -164,7 +163,7 @@ def written_lock(source: Path, project: NodeList) -> WrittenLock | None:
 
 def _without_registry(text: str, named_urls: frozenset[str]) -> tuple[str, dict[str, str]]:
     """Return a package-lock.json as npm's `omit-lockfile-registry-resolved` writes it, and the versions in it."""
-    document, versions = _json_object(text), {}
+    document, versions = json_object(text), {}
     entries = {path: entry for path, entry in table(document, "packages").items() if isinstance(entry, dict)}
     needs = [value for entry in entries.values() for key, value in entry.items() if key.endswith("ependencies")]
     direct = named_urls.union(_URL.findall(json.dumps(needs)))
@@ -181,13 +180,6 @@ def _without_registry(text: str, named_urls: frozenset[str]) -> tuple[str, dict[
     return json.dumps(document, indent=2) + "\n", versions
 
 
-def _listed_versions(text: str) -> dict[str, str]:
-    found: dict[str, set[str]] = {}
-    for name, version in _LOCKED_PACKAGE.findall(text):
-        found.setdefault(name, set()).add(version)
-    return {name: ",".join(sorted(versions)) for name, versions in found.items()}
-
-
 def _put_back(workspace: Workspace, project: NodeList, lock: DependencyLock) -> None:
     folder = (workspace.source / project.folder).resolve()
     if not folder.is_relative_to(workspace.source.resolve()) or not folder.is_dir():
@@ -197,10 +189,4 @@ def _put_back(workspace: Workspace, project: NodeList, lock: DependencyLock) -> 
     text = zlib.decompressobj().decompress(lock.content, 2 * SOURCE_FILE_BYTES_MAX).decode()
     for number, credential in enumerate(project.credentials):
         text = text.replace(f"://<credential {number}>", f"://{credential}")
-    path = folder / lock.file_name
-    remove_tree(path)
-    path.unlink(missing_ok=True)  # an earlier step may have left a link there
-    with path.open("x", encoding="utf-8") as file:
-        file.write(text)
-    if workspace.owner is not None:
-        os.chown(path, workspace.owner, workspace.owner)
+    workspace.replace_file(folder / lock.file_name, text)

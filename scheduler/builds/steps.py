@@ -16,6 +16,7 @@ from scheduler.agent.replica_files import SOURCE, Built, python_variables, write
 from scheduler.builds.build_locks import BuildLocks, DependencyList
 from scheduler.builds.fetched_tools import seal_shared_folder
 from scheduler.builds.language_settings import configure_languages
+from scheduler.builds.lock_files import locked_files
 from scheduler.builds.needed_versions import check_engines
 from scheduler.builds.node_install import fetch_build_managers, install_node
 from scheduler.builds.node_versions import INSTALLS_PACKAGES, WRITES_LOCK, NodeList, locked_install, read_node_lists
@@ -49,35 +50,42 @@ async def run_steps(workspace: Workspace, locks: BuildLocks, key: str) -> Built:
         if not await trio.Path(source / file).is_file():
             hint = f"check `{'install' if file == plan.install else 'also_install'}` in app.yaml"
             raise build_error(f"install file {file} not found in the source of {plan.app}", hint)
-    with_pip = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_PIP)
-    pip_list = await trio.to_thread.run_sync(build_list, plan, source) if with_pip else None
-    node_lists, left_to_scripts = await trio.to_thread.run_sync(_node_lists, workspace)
     before = await trio.to_thread.run_sync(measure, (source,))
     try:
         await trio.to_thread.run_sync(workspace.create)
         await trio.to_thread.run_sync(configure_languages, workspace)
-        python = None
-        if plan.uses_uv:
-            is_private = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_UV)
-            python = await install_uv(workspace, key, with_pip=with_pip, is_private=is_private)
-        elif (plan.install and not plan.installs_node) or with_pip:
-            install = "" if plan.installs_node else plan.install
-            python = await install_python(workspace, locks, install, key, with_pip=with_pip)
-        async with locked_install(workspace, locks, left_to_scripts, only_installs=False):
-            for file in plan.node_lists:
-                await install_node(workspace, locks, node_lists, file)
-            if not plan.installs_node:
-                await fetch_build_managers(workspace)
-            if plan.node_lists and plan.raises_versions:
-                await trio.to_thread.run_sync(check_engines, workspace)
-            if plan.build:
-                settings = WRITES_LOCK["npm"] if left_to_scripts else {}
-                await _run_locked_build(workspace, locks, python, key, pip_list, settings)
+        async with locked_files(workspace, locks):
+            python = await _install_and_build(workspace, locks, key)
         await trio.to_thread.run_sync(save_installed, source.parent, locks.installed)
         return await trio.to_thread.run_sync(_finish, workspace, python, key, before)
     finally:
         with trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(_clean_up, workspace)
+
+
+async def _install_and_build(workspace: Workspace, locks: BuildLocks, key: str) -> PythonEnvironment | None:
+    plan, source = workspace.plan, workspace.source
+    with_pip = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_PIP)
+    pip_list = await trio.to_thread.run_sync(build_list, plan, source) if with_pip else None
+    node_lists, left_to_scripts = await trio.to_thread.run_sync(_node_lists, workspace)
+    python = None
+    if plan.uses_uv:
+        is_private = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_UV)
+        python = await install_uv(workspace, locks, key, with_pip=with_pip, is_private=is_private)
+    elif (plan.install and not plan.installs_node) or with_pip:
+        install = "" if plan.installs_node else plan.install
+        python = await install_python(workspace, locks, install, key, with_pip=with_pip)
+    async with locked_install(workspace, locks, left_to_scripts, only_installs=False):
+        for file in plan.node_lists:
+            await install_node(workspace, locks, node_lists, file)
+        if not plan.installs_node:
+            await fetch_build_managers(workspace, locks)
+        if plan.node_lists and plan.raises_versions:
+            await trio.to_thread.run_sync(check_engines, workspace)
+        if plan.build:
+            settings = WRITES_LOCK["npm"] if left_to_scripts else {}
+            await _run_locked_build(workspace, locks, python, key, pip_list, settings)
+    return python
 
 
 def _node_lists(workspace: Workspace) -> tuple[list[NodeList], list[NodeList]]:

@@ -18,7 +18,8 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from mesh.text_files import parse_nested
-from scheduler.builds.fetched_tools import create_shared_folder, fetch_tool, seal_shared_folder
+from scheduler.builds.build_locks import BuildLocks, DependencyList
+from scheduler.builds.fetched_tools import Tool, create_shared_folder, fetch_tool, seal_shared_folder
 from scheduler.builds.python_install import PROJECT_FOLDER, PythonEnvironment, editable_paths, relevant_variables
 from scheduler.builds.store import digest
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
@@ -145,7 +146,9 @@ def mirror_settings(settings: Mapping[str, str]) -> tuple[dict[str, str], list[s
     return variables, [f"--find-links={link}" for link in links]
 
 
-async def install_uv(workspace: Workspace, key: str, *, with_pip: bool, is_private: bool) -> PythonEnvironment:
+async def install_uv(
+    workspace: Workspace, locks: BuildLocks, key: str, *, with_pip: bool, is_private: bool
+) -> PythonEnvironment:
     """Create the app's environment from uv.lock, or reuse one that was made from the same file.
 
     Args:
@@ -159,8 +162,7 @@ async def install_uv(workspace: Workspace, key: str, *, with_pip: bool, is_priva
     project = await trio.to_thread.run_sync(read_uv_project, workspace.source, install, settings)
     own = workspace.install_variables(*project.texts[1:])
     own = {name: value for name, value in own.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
-    get_uv = ("/bin/sh", "-c", GET_UV, "sh", str(workspace.sandbox.interpreter.path), project.requirement)
-    await fetch_tool(workspace, project.requirement, get_uv, own, version_of=project.lock_format)
+    await fetch_tool(workspace, locks, _uv(workspace, project), own, version_of=project.lock_format)
 
     chosen = {name: value for name, value in own.items() if name.startswith("PIP_")}
     translated, mirror = mirror_settings({**workspace.owner_variables, **chosen})
@@ -193,6 +195,17 @@ async def install_uv(workspace: Workspace, key: str, *, with_pip: bool, is_priva
         return PythonEnvironment(venv, is_private, (), ())
     import_path = await _install_members(workspace, project, folder, own, venv)
     return PythonEnvironment(venv, is_private, import_path, (f"{PROJECT_FOLDER}/bin",))
+
+
+def _uv(workspace: Workspace, project: UvProject) -> Tool:
+    def command(recorded: str) -> tuple[str, ...]:
+        requirement = f"uv=={recorded}" if recorded else project.requirement
+        return "/bin/sh", "-c", GET_UV, "sh", str(workspace.sandbox.interpreter.path), requirement
+
+    def version_in(folder: Path) -> str:
+        return next((path.stem.removeprefix("uv-") for path in folder.glob("uv-*.dist-info")), "")
+
+    return Tool("uv", DependencyList(project.requirement, project.lock_format, is_optional=True), command, version_in)
 
 
 async def _check_lock(workspace: Workspace, folder: str, variables: Mapping[str, str]) -> None:

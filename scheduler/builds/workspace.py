@@ -216,14 +216,17 @@ class Workspace:
 
     def write_temporary(self, name: str, text: str) -> Path:
         """Write a file into the steps' TMPDIR. Blocks."""
-        path = self.tmp / name
+        self.replace_file(self.tmp / name, text)
+        return self.tmp / name
+
+    def replace_file(self, path: Path, text: str) -> None:
+        """Write a file that belongs to the build's user. Blocks."""
         remove_tree(path)
         path.unlink(missing_ok=True)  # an earlier step may have left a link there
         with path.open("x", encoding="utf-8") as file:
             file.write(text)
         if self.owner is not None:
             os.chown(path, self.owner, self.owner)
-        return path
 
     def install_variables(self, *texts: str) -> dict[str, str]:
         """Return the manifest's `env` and the secrets that an installer needs.

@@ -1,4 +1,4 @@
-"""One release has the same versions of its PyPI and npm packages on every node, with the real pip and npm."""
+"""One release has the same package versions on every node, with the real pip and npm and a double of Bundler."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.acceptance.test_untrusted_apps import PINNED, add_untrusted, ok
 from tests.e2e.cluster import cluster, wait_until
 from tests.old_versions import LAST_RELEASE
-from tests.tools.package_index import package_index
+from tests.tools.package_index import BUNDLER_DOUBLE, package_index
 from tests.tools.schema_check import misfits_printed
 
 SERVE = "exec python -m http.server $PORT --bind 127.0.0.1"
@@ -96,6 +96,22 @@ def test_an_untrusted_node_installs_what_a_trusted_one_has_chosen(mesh, index):
         far = add_untrusted(mesh, **settings_for(mirror))
         ok(trusted, "deploy", project(mesh, "pip", PINNED))
         assert version_on(far, "pip", trusted) == "1.0.0"
+
+
+def test_an_untrusted_node_gets_the_lock_file_that_a_trusted_one_has_written(mesh, index):
+    (trusted,) = mesh.start(1)
+    folder = mesh.folder / "gems"
+    folder.mkdir()
+    (folder / "Gemfile").write_text("gem 'greeting'")
+    (folder / "bundle").write_text(BUNDLER_DOUBLE)
+    steps = f"build: python bundle install > version\ncommand: echo $FREECLOUD_NODE >> version; {SERVE}"
+    (folder / "app.yaml").write_text(f"name: gems\n{steps}\n{PINNED}")
+    with package_index() as mirror:
+        mirror.offer("1.0.0", "1.1.0")
+        far = add_untrusted(mesh, **settings_for(mirror))
+        ok(trusted, "deploy", str(folder))
+        assert version_on(far, "gems", trusted) == "1.0.0"
+    assert ok(trusted, "apps", "packages", "gems").split()[-2:] == ["greeting", "1.0.0"]
 
 
 @pytest.mark.nightly

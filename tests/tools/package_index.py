@@ -16,6 +16,16 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 PASSWORD = "index-password"
 VERSIONS = ("1.0", "2.0")
 
+BUNDLER_DOUBLE = """
+import json, os, pathlib, re, sys, urllib.request
+lock = pathlib.Path("Gemfile.lock")
+if sys.argv[1] == "update" or not lock.exists():
+    latest = json.load(urllib.request.urlopen(os.environ["NPM_CONFIG_REGISTRY"] + "greeting"))["dist-tags"]["latest"]
+    lock.write_text(f"GEM\\n  specs:\\n    greeting ({latest})\\n")
+print(re.search(r"greeting .([0-9.]+)", lock.read_text())[1])
+"""
+"""A double of `bundle install` and `bundle update`. It prints the version of `greeting` that it has locked."""
+
 
 def wheel(version: str) -> bytes:
     """Make a wheel whose `greeting` script serves "greeting VERSION" and the environment on $PORT."""
@@ -50,6 +60,10 @@ def npm_tarball(version: str = "1.0.0") -> bytes:
         "index.js": "module.exports = 'hello from npm';",
         "greet.js": "#!/usr/bin/env node\nrequire('fs').writeFileSync('built.txt', 'built by greet');",
     }
+    return _tarball(files)
+
+
+def _tarball(files: dict[str, str]) -> bytes:
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as archive:
         for name, text in files.items():
@@ -91,6 +105,17 @@ class PackageIndex(ThreadingHTTPServer):
             "/npm/greeting": json.dumps(packument).encode(),
             **{f"/npm/greeting-{version}.tgz": npm_tarball(version) for version in versions},
         }
+
+    def offer_double(self, program: str, *versions: str) -> None:
+        """After `offer`, also serve a double of a package manager to npm. It only prints its version."""
+        releases = {}
+        for version in versions:
+            package, name = {"name": program, "version": version, "bin": {program: "run"}}, f"{program}-{version}.tgz"
+            releases[version] = {**package, "dist": {"tarball": self.npm_url + name}}
+            files = {"package.json": json.dumps(package), "run": f"#!/bin/sh\necho {version}\n"}
+            self.files[f"/npm/{name}"] = _tarball(files)
+        packument = {"name": program, "dist-tags": {"latest": versions[-1]}, "versions": releases}
+        self.files[f"/npm/{program}"] = json.dumps(packument).encode()
 
 
 class _Handler(BaseHTTPRequestHandler):

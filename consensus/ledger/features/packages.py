@@ -1,5 +1,5 @@
 """The cluster state for package locks: the exact conda-forge packages that apps get on each architecture, and
-the versions of their PyPI and npm packages.
+the versions of their other packages.
 
 A recorded version never changes, so every node installs the same packages for a release.
 """
@@ -83,7 +83,7 @@ class PutLock:
 @LOCKS.message("packages.dependencies", level=31)
 @dataclass(frozen=True, slots=True)
 class DependencyLock:
-    """The versions that an app's builds install for one list of PyPI or npm packages, on every kind of node."""
+    """The versions that an app's builds install for one list of dependencies, on every kind of node."""
 
     key: str  # a digest of `app`, `refresh_id` and the list
     app: str
@@ -91,8 +91,8 @@ class DependencyLock:
     bundles: tuple[str, ...]  # the sources that have this list
     title: str  # the list's file
     listing: bytes  # see `listing_of`
-    file_name: str = ""  # of the lock file that a Node.js package manager wrote
-    content: bytes = b""  # of that file, compressed with zlib
+    file_name: str = ""  # of the lock file that a package manager wrote
+    content: bytes = b""  # compressed with zlib; see `node_versions` and `lock_files` in `scheduler.builds`
     used_ms: int = 0  # when a build last proposed it
 
     @property

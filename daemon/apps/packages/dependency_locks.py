@@ -1,4 +1,4 @@
-"""Records the versions of apps' PyPI and npm packages in the cluster state, and serves them to untrusted nodes.
+"""Records the versions of apps' packages in the cluster state, and serves them to untrusted nodes.
 
 An untrusted node records nothing, because other nodes would install what it chose. If it needs a lock that does not
 exist, the trusted node that it asks installs the release's packages itself.
@@ -41,6 +41,7 @@ class FetchDependencies:
     replica_id: str
     key: str
     needs_build: bool  # the build command installs these packages
+    only_recorded: bool = False  # the trusted node builds nothing
 
 
 @LOCKS.message("packages.found-dependencies", level=31)
@@ -105,6 +106,9 @@ class TrustedLocks:
     async def find(self, plan: ReplicaPlan, key: str, *, needs_build: bool) -> DependencyLock | None:
         if key not in self._ledger.state.packages.dependencies:
             await self._ledger.read_barrier(deadline=deadline_in(COMMIT_S))
+        return await self.look_up(plan, key)
+
+    async def look_up(self, plan: ReplicaPlan, key: str) -> DependencyLock | None:
         return self._ledger.state.packages.dependencies.get(key)
 
     async def record(self, lock: DependencyLock) -> DependencyLock | None:
@@ -130,10 +134,9 @@ class TrustedLocks:
             )
         LOCKS.encode(FoundDependencies())  # a mesh that refuses the answer needs no build for it
         plan = plan_in(self._ledger.state, assigned[request.replica_id])
-        lock = await self.find(plan, request.key, needs_build=request.needs_build)
-        if lock is None:
+        if not request.only_recorded and await self.find(plan, request.key, needs_build=request.needs_build) is None:
             await self._build(plan if request.needs_build else replace(plan, build=""))
-            lock = self._ledger.state.packages.dependencies.get(request.key)
+        lock = await self.look_up(plan, request.key)
         if lock is None or (lock.app, lock.refresh_id) != (plan.main_app or plan.app, refresh_id(plan.packages)):
             return FoundDependencies()
         return FoundDependencies(await self.record(replace(lock, bundles=(plan.bundle,))))
@@ -154,13 +157,22 @@ class UntrustedLocks:
 
     async def find(self, plan: ReplicaPlan, key: str, *, needs_build: bool) -> DependencyLock | None:
         """Ask the nearest trusted nodes. If they answer and none can choose the versions, this node does."""
-        if self._saved is not None and (lock := self._saved(key)) is not None:
+        return await self._fetch(FetchDependencies(plan.replica_id, key, needs_build), CHOOSE_S)
+
+    async def look_up(self, plan: ReplicaPlan, key: str) -> DependencyLock | None:
+        request = FetchDependencies(plan.replica_id, key, needs_build=False, only_recorded=True)
+        try:
+            return await self._fetch(request, COMMIT_S)
+        except UnavailableError:
+            return None
+
+    async def _fetch(self, request: FetchDependencies, limit_s: float) -> DependencyLock | None:
+        if self._saved is not None and (lock := self._saved(request.key)) is not None:
             return lock
-        request, is_answered = FetchDependencies(plan.replica_id, key, needs_build), False
-        problem = "no trusted node is connected"
+        problem, is_answered = "no trusted node is connected", False
         for node_id in self._peers.nearest()[:PEERS_ASKED]:
             try:
-                found = await self._peers.call(node_id, FETCH_DEPENDENCIES, request, deadline=deadline_in(CHOOSE_S))
+                found = await self._peers.call(node_id, FETCH_DEPENDENCIES, request, deadline=deadline_in(limit_s))
             except UnavailableError as error:
                 problem = str(error)
             except (RefusedError, FailedError) as error:  # as during an upgrade, or if the install fails there

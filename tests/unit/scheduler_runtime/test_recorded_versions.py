@@ -1,4 +1,4 @@
-"""Builds that follow the mesh's dependency locks, with the real pip and npm and an index on loopback."""
+"""Builds that follow dependency locks, with the real pip and npm, doubles of others, and an index on loopback."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import trio
 
 from consensus.ledger.features.packages import listing_of
 from gossip.record import ReplicaHealth
-from tests.tools.package_index import package_index
+from tests.tools.package_index import BUNDLER_DOUBLE, package_index
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources
 from tests.unit.scheduler_runtime.test_builds import log_of, needs_npm
 
@@ -21,7 +21,10 @@ pytestmark = [pytest.mark.nightly, pytest.mark.slow]
 PACKAGE = json.dumps({"dependencies": {"greeting": "^1"}})
 PIP_SHOWS = "python -c 'import greeting; print(greeting.VERSION)' > version"
 NPM_SHOWS = "node -p 'require(\"greeting/package.json\").version' > $HOME/version"
+GEMS = {"Gemfile": "gem 'greeting'", "bundle": BUNDLER_DOUBLE}
+BUN = ("", "bun --version > version", {"package.json": "{}"})
 CASES = {
+    "another language": ("", "python bundle install > version", GEMS),
     "requirements": ("install: requirements.txt", PIP_SHOWS, {"requirements.txt": "greeting"}),
     "pip in the build": ("", f"pip install greeting; {PIP_SHOWS}", {}),
     "no lock files": ("install: package.json", NPM_SHOWS, {"package.json": PACKAGE, ".npmrc": "package-lock=false"}),
@@ -43,6 +46,9 @@ class Locks:
         self.recorded, self.is_behind = {}, False
 
     async def find(self, plan, key, *, needs_build):
+        return await self.look_up(plan, key)
+
+    async def look_up(self, plan, key):
         return None if self.is_behind else self.recorded.get(key)
 
     async def record(self, lock):
@@ -112,6 +118,25 @@ async def test_a_recorded_version_that_is_gone_is_named(tmp_path, index, case):
     await build(tmp_path / "first", locks, *CASES[case])
     index.offer("1.1.0")
     assert "cannot install the recorded greeting 1.0.0" in await build(tmp_path / "second", locks, *CASES[case])
+
+
+async def test_a_build_that_asks_for_the_newest_versions_gets_them_with_a_warning(tmp_path, index):
+    locks, case = Locks(), ("", "python bundle update > version", GEMS)
+    assert await build(tmp_path / "first", locks, *case) == "1.0.0"
+    assert any("the build updates Gemfile.lock" in line for line in log_of(tmp_path / "first"))
+    index.offer("1.0.0", "1.1.0")
+    assert await build(tmp_path / "second", locks, *case) == "1.1.0"
+
+
+@needs_npm
+async def test_a_downloaded_package_manager_keeps_its_version(tmp_path, index):
+    locks = Locks()
+    index.offer_double("bun", "1.0.0")
+    assert await build(tmp_path / "first", locks, *BUN) == "1.0.0"
+    index.offer_double("bun", "1.0.0", "1.1.0")
+    assert await build(tmp_path / "second", locks, *BUN) == "1.0.0"
+    locks.is_behind = True  # this node downloads the newer one first, and must not reuse it
+    assert await build(tmp_path / "third", locks, *BUN) == "1.0.0"
 
 
 async def test_a_package_that_only_this_kind_of_node_needs_joins_the_lock(tmp_path, index):

@@ -137,8 +137,9 @@ async def fetch_build_managers(workspace: Workspace, locks: BuildLocks) -> None:
 async def _fetch_manager(workspace: Workspace, locks: BuildLocks, project: NodeProject, manager: str) -> None:
     if not workspace.has_program("npm"):
         raise build_error(f"{project.folder / 'package.json'} needs npm, which this node does not have; {_ADD_NODE}")
-    tool = _manager_tool(project, manager)
-    await fetch_tool(workspace, locks, tool, workspace.install_variables(), version_of=workspace.tools.name)
+    formats = " ".join(workspace.bun_formats) if manager == "bun" else ""  # Bun ignores a lock file that is too new
+    tool = _manager_tool(project, manager, formats)
+    await fetch_tool(workspace, locks, tool, workspace.install_variables(), version_of=workspace.tools.name + formats)
     if manager == "pnpm":
         # Recent versions would reinstall before each script, because a replica's copy has another path.
         workspace.export({"pnpm_config_verify_deps_before_run": "false", "pnpm_config_update_notifier": "false"})
@@ -148,7 +149,7 @@ async def _fetch_manager(workspace: Workspace, locks: BuildLocks, project: NodeP
         _configure_berry(workspace, project)
 
 
-def _manager_tool(project: NodeProject, manager: str) -> Tool:
+def _manager_tool(project: NodeProject, manager: str, formats: str) -> Tool:
     package = manager_package(project, manager)
     name = package.rpartition("@")[0]
     scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
@@ -164,7 +165,7 @@ def _manager_tool(project: NodeProject, manager: str) -> Tool:
         return str(json_object(text).get("version", ""))
 
     # Bun runs the app too. The others only install what a lock file names, so no node waits for their versions.
-    listed = DependencyList(package, "", needs_build=manager != project.manager, is_optional=manager != "bun")
+    listed = DependencyList(package, formats, needs_build=manager != project.manager, is_optional=manager != "bun")
     return Tool(name, listed, command, version_in)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -102,6 +102,13 @@ def read_node_project(source: Path, install: str) -> NodeProject:
     elif re.search(r'": "(workspace|catalog):', json.dumps(package)):  # npm cannot install these
         manager = declared if declared in ("pnpm", "yarn") else "pnpm" if workspace else "npm"
     return NodeProject(folder, package, manager, lock, locked, f"{npmrc}\n{yarnrc}", workspace)
+
+
+def bun_formats(source: Path, installed: Sequence[str]) -> list[str]:
+    """List the formats of the bun.lock files at the top of a source and beside these files."""
+    names = {str(PurePosixPath(name).with_name("bun.lock")) for name in ("bun.lock", *installed)}
+    texts = (read_source_file(source, name) or "" for name in names)
+    return sorted({found[1] for text in texts if (found := re.search(r'"lockfileVersion": *(\d+)', text))})
 
 
 def _is_own_file(source: Path, path: Path) -> bool:

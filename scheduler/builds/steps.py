@@ -19,6 +19,7 @@ from scheduler.builds.language_settings import configure_languages
 from scheduler.builds.lock_files import locked_files
 from scheduler.builds.needed_versions import check_engines
 from scheduler.builds.node_install import fetch_build_managers, install_node
+from scheduler.builds.node_project import bun_formats
 from scheduler.builds.node_versions import INSTALLS_PACKAGES, WRITES_LOCK, NodeList, locked_install, read_node_lists
 from scheduler.builds.python_install import (
     USES_PIP,
@@ -54,6 +55,7 @@ async def run_steps(workspace: Workspace, locks: BuildLocks, key: str) -> Built:
     try:
         await trio.to_thread.run_sync(workspace.create)
         await trio.to_thread.run_sync(configure_languages, workspace)
+        workspace.bun_formats = await trio.to_thread.run_sync(bun_formats, source, plan.node_lists)
         async with locked_files(workspace, locks):
             python = await _install_and_build(workspace, locks, key)
         await trio.to_thread.run_sync(save_installed, source.parent, locks.installed)

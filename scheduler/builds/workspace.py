@@ -114,6 +114,7 @@ class Workspace:
         defaults: Variables for all further steps. The app's own override them.
         exported: Variables for the replicas, likewise.
         source_programs: Directories of the source for the PATH of the build command and the replicas.
+        bun_formats: Those of the bun.lock files that the release ships.
     """
 
     plan: ReplicaPlan
@@ -130,6 +131,7 @@ class Workspace:
     defaults: dict[str, str] = field(default_factory=dict)
     exported: dict[str, str] = field(default_factory=dict)
     source_programs: list[str] = field(default_factory=list)
+    bun_formats: list[str] = field(default_factory=list)
     node: NodeInstallation = field(init=False)
     _settings: OwnerSettings = field(init=False)
     _advice: str = ""  # from any step so far, because npm only warns about a Node.js that is too old

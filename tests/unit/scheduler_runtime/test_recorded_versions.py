@@ -137,6 +137,8 @@ async def test_a_downloaded_package_manager_keeps_its_version(tmp_path, index):
     assert await build(tmp_path / "second", locks, *BUN) == "1.0.0"
     locks.is_behind = True  # this node downloads the newer one first, and must not reuse it
     assert await build(tmp_path / "third", locks, *BUN) == "1.0.0"
+    newer = BUN[2] | {"bun.lock": '{"lockfileVersion": 9}'}
+    assert await build(tmp_path / "fourth", locks, *BUN[:2], newer) == "1.1.0"
 
 
 async def test_a_package_that_only_this_kind_of_node_needs_joins_the_lock(tmp_path, index):

@@ -14,7 +14,7 @@ from consensus.ledger.features.packages import LOCKS, DependencyLock, PutDepende
 from consensus.ledger.records import Assignment
 from daemon.base.clock import deadline_in
 from mesh.dataclass import dataclass
-from mesh.errors import FailedError, RefusedError, UnavailableError, UpgradeNeeded
+from mesh.errors import FailedError, OutcomeUnknown, RefusedError, UnavailableError, UpgradeNeeded
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
@@ -163,7 +163,7 @@ class UntrustedLocks:
         request = FetchDependencies(plan.replica_id, key, needs_build=False, only_recorded=True)
         try:
             return await self._fetch(request, COMMIT_S)
-        except UnavailableError:
+        except UnavailableError, OutcomeUnknown:
             return None
 
     async def _fetch(self, request: FetchDependencies, limit_s: float) -> DependencyLock | None:

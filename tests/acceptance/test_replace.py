@@ -214,6 +214,11 @@ def test_the_last_of_three_servers_replaces_both_others_from_a_script(mesh: Clus
     wait_healthy(mesh)
 
 
+def is_recovering_or_recovered(node: Daemon, app: str) -> bool:
+    (volume,) = ok(node, "volumes", "list", app, "--json").json["volumes"]
+    return volume["state"] == "recovering" or volume["node_up"]
+
+
 @pytest.mark.nightly
 def test_an_interrupted_replacement_ends_with_pinned_apps_and_backups_on_the_new_machine(mesh: Cluster) -> None:
     mesh.environment["FREECLOUD_BACKUP_PASSPHRASE"] = "correct horse battery staple"
@@ -240,7 +245,7 @@ def test_an_interrupted_replacement_ends_with_pinned_apps_and_backups_on_the_new
         other.client.post(path, {"accept": ["volumes:gallery"]})
     with closing(other.client.lines("POST", path, body={"accept": plan["accept"]})) as lines:
         assert "recover the volumes of notes" in next(lines)["text"]
-        wait_until("the recovery has begun", lambda: "recover" in ok(other, "volumes", "list", "notes").out.lower())
+        wait_until("the recovery has begun", lambda: is_recovering_or_recovered(other, "notes"))
     done = ok(other, "nodes", "replace", "n1", "--yes")
     assert notes_app.ask(other, "notes", "/notes") == [7]
     assert "gallery stays down for now" in done.err

@@ -12,7 +12,7 @@ from collections.abc import Collection
 import msgpack
 
 from consensus.fsm.sqlite_state import PAGE_BYTES, SqliteState
-from query.catalog.definitions import CATALOG, Index, Table
+from query.catalog.definitions import CATALOG, Index, Object, Table
 from query.store.catalog import Catalog
 from query.store.entries import Commit, ObjectChange
 from query.store.physical import create_index, indexes_of, is_rewritten, place_of
@@ -57,7 +57,7 @@ def _row_changes_bytes(state: SqliteState, commit: Commit) -> int:
 
 def _definition_bytes(state: SqliteState, catalog: Catalog, change: ObjectChange) -> int:
     """Estimate the space for the indexes that a catalog change adds to an existing table, or for its rewrite."""
-    new = CATALOG.decode(change.definition) if change.definition else None
+    new: Object | None = CATALOG.decode(change.definition) if change.definition else None
     if not isinstance(new, Index | Table):
         return 0
     found = catalog.find(new.table if isinstance(new, Index) else new.oid)

@@ -47,7 +47,7 @@ class AdmittedConnection:
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self.connection: HttpConnection | None = None  # None during the handshake
+        self.connection: HttpConnection | None = None  # None during the handshake, and once released
         self.is_released = False
         self.scope = trio.CancelScope()
 
@@ -119,6 +119,7 @@ class Admission:
         if admitted.is_released:
             return
         admitted.is_released = True
+        admitted.connection = None  # it refers back to this record, and the cycle would keep its buffers
         self.open -= 1
         self._remove(admitted)
         self._by_address[admitted.address] -= 1

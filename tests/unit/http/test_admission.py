@@ -205,6 +205,23 @@ async def test_a_refused_connection_is_freed_without_the_collector(said: bytes) 
         gc.enable()
 
 
+async def test_a_closed_connection_of_a_listener_is_freed_without_the_collector() -> None:
+    def readers() -> int:
+        return sum(type(each) is RequestReader for each in gc.get_objects(0))
+
+    gc.disable()
+    try:
+        before = readers()
+        async with listening_server(TWO) as listening:
+            assert (await heard(await listening.enter(GET[:-2] + b"Connection: close\r\n\r\n"))).endswith(b"hello")
+            listening.sockets.close()
+            while listening.server._admission.open:
+                await trio.testing.wait_all_tasks_blocked(0.01)
+            assert readers() == before
+    finally:
+        gc.enable()
+
+
 async def test_who_has_asked_far_ahead_and_waits_in_the_slow_lane_gives_way() -> None:
     async with listening_server(HttpLimits(connections_max=2, pipelined_max=0, head_time_s=100)) as listening:
         listening.server._penalty_queue._next_at = inf  # as behind a crowd

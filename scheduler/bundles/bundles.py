@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import secrets
 import tempfile
+import traceback
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,7 +21,7 @@ from blake3 import blake3
 
 from consensus.log.disk import disk_failure
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, ExhaustedError, MissingError, UsageError
+from mesh.errors import DamagedError, ExhaustedError, FreecloudError, MissingError, UsageError
 from mesh.security import aes
 from scheduler.bundles.archive import LIMITS, Limits, digests, extract, inspect, skim
 
@@ -200,7 +201,12 @@ class BundleStore:
                 if digest.hexdigest() != bundle:
                     raise DamagedError(f"source bundle {bundle[:SHORT_HEX]} is corrupt on this node's disk")
                 plain.seek(0)
-                return use(plain)
+                try:
+                    return use(plain)
+                except FreecloudError as error:
+                    # trio leaves a thread's error in a reference cycle, which would keep the reader's buffers.
+                    traceback.clear_frames(error.__traceback__)
+                    raise
 
         try:
             return await trio.to_thread.run_sync(work)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import tarfile
+import weakref
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -52,6 +53,19 @@ async def test_a_bundle_is_named_by_its_bytes_and_is_there_after_a_restart(size:
     again = await store_in(tmp_path / "b")
     assert again.list() == (stored.bundle,)
     assert await whole(again, stored.bundle) == content
+
+
+async def test_the_error_of_a_refused_archive_keeps_no_buffers(tmp_path: Path) -> None:
+    store, buffers = await store_in(tmp_path / "b"), weakref.WeakSet[io.BytesIO]()
+
+    def refuse(packed: object) -> None:
+        buffers.add(buffer := io.BytesIO())
+        assert buffer in buffers
+        raise ExhaustedError("too large")
+
+    with pytest.raises(ExhaustedError) as raised:
+        await store.with_archive((await store.put(pieces(archive()))).bundle, refuse)
+    assert raised.value.__traceback__ is not None and not buffers
 
 
 async def test_another_bundle_is_told_at_once_for_others_count_the_copies(tmp_path: Path) -> None:

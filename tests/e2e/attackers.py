@@ -105,6 +105,9 @@ OVER_TLS = (
 )
 """The attacks on the ingress, at its HTTPS port. Only the last one does not finish its handshake."""
 
+TOO_MANY_DEPLOYS = ("limit.streams", "limit.deploys")
+"""A deploy continues when its client disconnects, so a token can have a free stream and too many deploys."""
+
 EXCESSES = (
     *(Attack("crowds", door, 600, attack_kinds.idle, CLOSED, CLOSED) for door in BOTH),
     Attack("silence", "mesh", 400, attack_kinds.idle, CLOSED, CLOSED),
@@ -112,11 +115,11 @@ EXCESSES = (
     refused("followers", "http", attack_kinds.follower, "limit.streams"),
     Attack("hangers", "ingress", 200, attack_kinds.never_answered, ARRIVED, "ingress.timeout", ("ingress.busy",)),
     Attack("quiet-websockets", "ingress", 200, attack_kinds.quiet_websocket, "101", DROPPED, ("ingress.busy",)),
-    refused("many-files", "http", attack_kinds.deploys(11, 1), "limit.archive-entries", "limit.streams"),
+    refused("many-files", "http", attack_kinds.deploys(11, 1), "limit.archive-entries", *TOO_MANY_DEPLOYS),
     refused(
-        "large-files", "http", attack_kinds.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", "limit.streams"
+        "large-files", "http", attack_kinds.deploys(1, 3 << 20, is_noise=True), "limit.archive-bytes", *TOO_MANY_DEPLOYS
     ),
-    refused("bombs", "http", attack_kinds.deploys(1, 3 << 19), "limit.archive-ratio", "limit.streams"),
+    refused("bombs", "http", attack_kinds.deploys(1, 3 << 19), "limit.archive-ratio", *TOO_MANY_DEPLOYS),
     refused("endless-invites", "http", attack_kinds.endless_invite, "limit.invite"),
     refused("large-secrets", "http", attack_kinds.large_secret, "limit.secret", "limit.proposals"),
     refused("writes", "http", attack_kinds.writes, "limit.proposals", "200"),

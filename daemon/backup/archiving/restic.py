@@ -16,12 +16,13 @@ from typing import IO
 from daemon.backup.archiving.locations import Directory
 from daemon.base.child_env import child_env
 from mesh.errors import DeadlineError, FailedError, FreecloudError
-from scheduler.volumes.tools.worker.restic import Outcome
+from scheduler.volumes.tools.worker.restic import FAILED_UPLOAD, Outcome
 from storage.backends.base import FULL_MESSAGE
 
 NEEDED = "incremental backups need restic 0.17.1 or later"
 INSTALL = "install it from https://restic.net or with your package manager, in a folder on PATH"
 POLL_S = 0.5
+ERRORS_TAIL_BYTES = 64 * 1024
 DESTINATION_FULL = "backup.destination-full"
 FULL = ("no space left on device", "quota", "not enough space")
 
@@ -75,12 +76,19 @@ class Running:
         """Wait for the command to succeed, and return its output. `watch` can end the wait by raising."""
         while self.process.returncode is None:
             watch()
+            if self.process.stdin is not None and self._has_failed_upload():
+                self.process.terminate()
             with suppress(subprocess.TimeoutExpired):
                 self.process.wait(POLL_S)
         if self.process.returncode:
             raise self._failure()
         self._output.seek(0)
         return [line.decode(errors="replace") for line in self._output]
+
+    def _has_failed_upload(self) -> bool:
+        descriptor = self._errors.fileno()  # restic shares its offset, which must not move
+        start = max(0, os.fstat(descriptor).st_size - ERRORS_TAIL_BYTES)
+        return bool(FAILED_UPLOAD.search(os.pread(descriptor, ERRORS_TAIL_BYTES, start)))
 
     def _failure(self) -> FreecloudError:
         self._errors.seek(0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import random
+import sys
 import threading
 from contextlib import nullcontext
 from dataclasses import replace
@@ -20,12 +21,15 @@ from daemon.backup.archiving.databases_session import explained
 from daemon.backup.archiving.leases import Lease
 from daemon.backup.archiving.locations import Folder
 from daemon.backup.archiving.marked import MARK, MarkedSource
+from daemon.backup.archiving.restic import DESTINATION_FULL, Restic
 from daemon.backup.schedule import child, problems, timing, trial
 from daemon.backup.schedule.child import scheduled_name
 from daemon.backup.schedule.records import Record, Schedule, Success, Verification, decode, encode
 from daemon.config.limits import NodeLimits
-from mesh.errors import ConflictError, DamagedError, UsageError
+from mesh.errors import ConflictError, DamagedError, FailedError, UsageError
 from query.errors import SqlError
+from scheduler.volumes.tools.worker import restic as volume_restic
+from scheduler.volumes.tools.worker.protocol import WorkerError
 
 MESH = "aaaaaaaa1111"
 DAY_MS = 24 * timing.HOUR_MS
@@ -217,3 +221,23 @@ def test_writers_that_start_together_take_turns(tmp_path, clock, monkeypatch):
     for each in threads:
         each.join()
     assert seen == [1, 1, 1]
+
+
+STUCK_RESTIC = """
+import signal, sys
+signal.signal(signal.SIGTERM, lambda *_: sys.exit("Fatal: unable to save snapshot: context canceled"))
+print("Save(<data/822b141e5b>) failed: write 82-tmp-7: no space left on device", file=sys.stderr, flush=True)
+signal.alarm(30)
+signal.pause()
+"""
+
+
+def test_a_restic_that_hangs_after_a_failed_upload_is_stopped_and_names_the_cause(tmp_path):
+    (program := tmp_path / "restic").write_text(f"#!{sys.executable}{STUCK_RESTIC}")
+    program.chmod(0o700)
+    with Restic(program, Folder(tmp_path), "password").start("cannot write", "backup", feeding=True) as running:
+        with pytest.raises(FailedError) as raised:
+            running.finish()
+        assert raised.value.stable_code == DESTINATION_FULL
+    with pytest.raises(WorkerError, match="no space left on device"):
+        volume_restic.Restic(str(program)).lines("backup")

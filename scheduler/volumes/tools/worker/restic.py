@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from scheduler.volumes.tools.worker.protocol import DISK, FAILED, WorkerError
@@ -20,6 +20,12 @@ CAUSE_CHARACTERS_MAX = 500
 
 INCOMPLETE = 3
 """The exit status of a backup that could not read some files."""
+
+FAILED_UPLOAD = re.compile(rb"^Save\(<data/\w+>\) failed: ", re.MULTILINE)
+"""The message with which restic gives up on a pack file, after which the command cannot succeed.
+
+If that happens while a backup flushes its last packs, restic 0.18 waits for its ended uploaders until SIGTERM.
+"""
 
 
 class Outcome:
@@ -36,18 +42,20 @@ class Outcome:
         self.failed: dict[str, str] = {}  # the first errors of single files, by path
         self.ignored = 0
         self.last = ""
-        fatal = ""
+        fatal = failed_upload = ""
         for line in errors:
             text = line.decode(errors="replace").strip()
             message = parse(text)
             if message.get("message_type") != "error":
                 self.last = str(message.get("message", text)).strip() or self.last
                 fatal = self.last if self.last.startswith("Fatal:") else fatal
+                if not failed_upload and FAILED_UPLOAD.match(line):
+                    failed_upload = text
             elif is_harmless(cause := str(message["error"].get("message", ""))):
                 self.ignored += 1
             elif len(self.failed) < ERRORS_MAX:
                 self.failed.setdefault(str(message.get("item", "")), cause)
-        self.last = fatal or self.last
+        self.last = failed_upload or fatal or self.last
 
     @property
     def cause(self) -> str:
@@ -73,6 +81,14 @@ def parse(line: str) -> dict[str, Any]:
     return message if isinstance(message, dict) else {}
 
 
+def _watched_errors(process: subprocess.Popen[bytes]) -> Iterator[bytes]:
+    """Yield the lines of restic's standard error, and stop restic once an upload has failed."""
+    for line in process.stderr or ():
+        if FAILED_UPLOAD.match(line):
+            process.terminate()
+        yield line
+
+
 class Restic:
     """The restic program."""
 
@@ -90,7 +106,7 @@ class Restic:
             with subprocess.Popen(
                 command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE
             ) as process:
-                outcome = Outcome(process.stderr or (), is_harmless)
+                outcome = Outcome(_watched_errors(process), is_harmless)
             outcome.status = process.returncode
             output.seek(0)
             outcome.output = [line.decode(errors="replace").strip() for line in output]

@@ -35,6 +35,7 @@ from tests.tools.schema_check import misfits_printed
 pytestmark = pytest.mark.deadline(900)
 
 MB = 1_000_000
+HALF_A_CHUNK = 256 * 1024  # of the smallest that restic cuts
 PATH = "/v1/backup/schedule"
 NEVER = "--cron", "0 3 29 2 *"
 OTHER = {VARIABLE: "another long passphrase"}
@@ -255,10 +256,13 @@ def test_a_scheduled_backup_that_was_renamed_stays_until_it_is_removed(node, tmp
 def test_a_failed_verification_opens_the_alert_and_stops_retention(node, tmp_path):
     store(node, "large", 20 * MB)
     create(node, tmp_path)
-    pack = max(tmp_path.glob(f"{FOLDER}/data/*/*"), key=lambda path: path.stat().st_size)
-    whole = pack.read_bytes()
-    pack.chmod(0o600)
-    pack.write_bytes(whole[: 9 * MB] + bytes(100) + whole[9 * MB + 100 :])
+    packs = {path: path.read_bytes() for path in tmp_path.glob(f"{FOLDER}/data/*/*")}
+    for pack, whole in packs.items():  # damage every chunk, because later backups share neither the first nor the last
+        damaged = bytearray(whole)
+        for offset in range(HALF_A_CHUNK, len(whole) - HALF_A_CHUNK, HALF_A_CHUNK):
+            damaged[offset] ^= 1
+        pack.chmod(0o600)
+        pack.write_bytes(damaged)
     assert "restic" in without_node(tmp_path, "verify", tmp_path, status=1).err
     run(node, "backup", "schedule", "set", tmp_path, *NEVER, "--incremental", "--keep", "1")
     for _ in range(2):
@@ -267,7 +271,8 @@ def test_a_failed_verification_opens_the_alert_and_stops_retention(node, tmp_pat
     assert len(listed(tmp_path)) == 3
     wait_until("the alert opens", lambda: "backup-failed" in str(node.client.get("/v1/alerts")["alerts"]), 120)
     assert "failed its verification" in run(node, "status").out + run(node, "status").err
-    pack.write_bytes(whole)
+    for pack, whole in packs.items():
+        pack.write_bytes(whole)
     schedule = run_schedule(node)
     assert (schedule["problem"], problems(node), len(listed(tmp_path))) == (None, [], 2)
     node.client.delete(PATH)

@@ -175,7 +175,10 @@ def test_buckets_come_back_as_they_were_also_after_an_interruption(nodes: tuple[
     with pytest.raises(ConflictError, match="not empty: history"):
         files.check_target(context_of(target), resuming=False)
     files.check_target(context_of(target), resuming=True)
-    restore(target, archive, resuming=True)
+    warnings: list[str] = []
+    restore(target, archive, resuming=True, warn=warnings.append)
+    assert len(warnings) == 1 and "history are paused, and 0 of its objects are due" in warnings[0]
+    assert target.run("storage", "expire", "history", "--resume").status == 0
     assert everything(target) == everything(source)
 
     copy = s3_client(target, create_key(target))

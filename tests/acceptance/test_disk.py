@@ -20,6 +20,7 @@ from pathlib import Path
 
 import pytest
 
+from consensus.log.disk import SYNCED
 from consensus.log.segments import MARK_BYTES
 from daemon.cluster.quarantine import quarantined_states
 from daemon.config.home import Home
@@ -84,7 +85,8 @@ def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder:
         pid = victim.pid
         assert pid is not None
         told_before = len(running.lines)
-        with strace.attached(Point("pwritev2", 1).fail("EIO"), pid):
+        syncing = "fdatasync" if SYNCED is None else "pwritev2"  # portable builds of Python lack pwritev2
+        with strace.attached(Point(syncing, 1).fail("EIO"), pid):
             kept.add(first)
             wait_until("the node ended", lambda: running.status is not None)
         assert running.status == 1

@@ -23,7 +23,7 @@ from consensus.fsm.deferred_commits import DeferredCommits
 from consensus.fsm.long_entry import LongEntry
 from consensus.fsm.part_tables import GaplessTables, IncrementalTables, PartTables
 from consensus.fsm.parts import CHECK, ReceivedPart
-from consensus.fsm.sqlite_state import ReportedEntry, SqliteState
+from consensus.fsm.sqlite_state import CHECKPOINT_PAGES, ReportedEntry, SqliteState
 from consensus.fsm.state_copies import ReceivedCopy, StateCopy, StateView
 from consensus.ledger.ledger_entries import Done, Result, decode_result, encode_result
 from consensus.ledger.ledger_facts import Context, refused
@@ -377,6 +377,11 @@ class SqlitePart[TablesT: PartTables]:
     def disk_space(self) -> tuple[int, int]:
         """Return the free bytes on the disk, and the size of the state."""
         return self._disk.free_bytes(), self._state.size_bytes
+
+    @property
+    def has_long_wal(self) -> bool:
+        """Whether the write-ahead log has outgrown a routine checkpoint, as it does while a reader holds it back."""
+        return self._state.needs_checkpoint and self._state.wal_pages > 2 * CHECKPOINT_PAGES
 
     def growth_bytes(self) -> int:
         """Return the part of the free disk space that the next checkpoint needs."""

@@ -294,6 +294,8 @@ class SqliteState:
                 connection.execute("ROLLBACK")
         finally:
             self._in_transaction = self._is_deferred = False
+        if is_retried:
+            self._count_undone_pages()
         if self._deferred_error is not None and is_retried:
             raise self._deferred_error from why
         if self._reported and not self.is_behind:
@@ -301,6 +303,12 @@ class SqliteState:
             self.on_behind()
         if cause is not why:
             raise cause from why
+
+    def _count_undone_pages(self) -> None:
+        """Count the pages that a failed transaction left in the WAL, so that a checkpoint gives their space back."""
+        wal = Path(self._path + WAL)
+        if wal.exists() and (pages := wal.stat().st_size // PAGE_BYTES) >= CHECKPOINT_PAGES:
+            self._pending_pages = self._wal_pages = pages
 
     @property
     def in_transaction(self) -> bool:

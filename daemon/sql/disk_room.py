@@ -10,6 +10,7 @@ from consensus.log.disk import NoSpace
 from daemon.local.disk_reserve import MIB, WRITE_BYTES
 from mesh.errors import ExhaustedError
 from query.channel.messages import Answer, Failure, Propose, failure_of
+from query.store.commit_size import NEW_PAGE_COPIES
 from query.store.entries import (
     REFUSED,
     SHARD_MAP_KINDS,
@@ -25,7 +26,7 @@ from query.store.staging import discarding
 from query.store.tables import StoreTables
 
 ROOM_BYTES = 16 * MIB
-"""With less room for the database file, this node refuses to insert or update rows."""
+ROOM_BYTES_MAX = 1024 * MIB
 
 STAGED_COPIES = 4
 """A large transaction is written to the Raft log, to its staged parts, to the write-ahead log and to its tables.
@@ -36,9 +37,6 @@ taken only a third of the free space.
 
 SMALL_ENTRY_BYTES = 64 * 1024
 
-REWRITE_COPIES = 2
-"""A rewritten table takes its size in the write-ahead log, and again in the file."""
-
 ENTRY_COPIES = 3
 """An entry is written to the Raft log, to the write-ahead log and to the file."""
 
@@ -47,29 +45,65 @@ TOO_LARGE = "Change fewer rows in one transaction, use TRUNCATE or DROP TABLE, o
 HELD_BACK = "A checkpoint makes room a few seconds after the oldest open transaction ends. Retry then."
 
 
-def refusal_without_room(store: SqlitePart[StoreTables], call: Propose, proposed_bytes: int) -> Answer | Failure | None:
-    """Return the reply that refuses a proposal, or None if the disk has room for it.
+class DiskRoom:
+    """Admits the proposals that fit on the disk, and counts their space as taken until they have a result."""
 
-    Args:
-        proposed_bytes: The size of the earlier proposals that have no result yet.
-    """
-    free_bytes, size_bytes = store.disk_space()
-    free_bytes -= ENTRY_COPIES * proposed_bytes
-    copies = REWRITE_COPIES if len(call.entry) <= SMALL_ENTRY_BYTES else STAGED_COPIES
-    if free_bytes >= copies * size_bytes + ROOM_BYTES:  # enough to rewrite every page
+    def __init__(self, store: SqlitePart[StoreTables]) -> None:
+        self._store = store
+        self._promised: dict[int, int] = {}  # bytes by the number of the call
+        self._promised_bytes = 0
+
+    def admit(self, call: Propose) -> Answer | Failure | None:
+        """Return the reply that refuses a proposal. After None, the caller must `release` it."""
+        free_bytes, size_bytes = self._store.disk_space()
+        free_bytes -= self._promised_bytes
+        needed_bytes = ENTRY_COPIES * len(call.entry)
+        copies = NEW_PAGE_COPIES if len(call.entry) <= SMALL_ENTRY_BYTES else STAGED_COPIES
+        if free_bytes < copies * size_bytes + _margin(size_bytes):  # else there is room to rewrite every page
+            entry = _decode(call.entry)
+            entries = [_decode(each) for each in entry.entries] if isinstance(entry, Together) else [entry]
+            try:
+                needed_bytes = max(needed_bytes, self._commit_bytes(entries, size_bytes))
+                hint = self._obstacle(entries, needed_bytes, free_bytes, size_bytes)
+            except NoSpace:
+                hint = FULL
+            if hint and isinstance(entry, Together):  # the process then proposes each one alone
+                return Answer(call.number, "\n".join([REFUSED] * len(entries)))
+            if hint:
+                what = "too full for this transaction" if hint == TOO_LARGE else "full"
+                error = ExhaustedError(f"this node's disk is {what}", hint=hint, code="sql.53100")
+                return failure_of(call.number, error)
+        self._promised[call.number] = needed_bytes
+        self._promised_bytes += needed_bytes
         return None
-    entry = _decode(call.entry)
-    entries = [_decode(each) for each in entry.entries] if isinstance(entry, Together) else [entry]
-    try:
-        hint = _obstacle(store, entries, free_bytes, size_bytes)
-    except NoSpace:
-        hint = FULL
-    if not hint:
-        return None
-    if isinstance(entry, Together):  # the process then proposes each one alone
-        return Answer(call.number, "\n".join([REFUSED] * len(entries)))
-    what = "this node's disk is full" if hint != TOO_LARGE else "this node's disk is too full for this transaction"
-    return failure_of(call.number, ExhaustedError(what, hint=hint, code="sql.53100"))
+
+    def release(self, call: Propose) -> None:
+        self._promised_bytes -= self._promised.pop(call.number)
+
+    def _commit_bytes(self, entries: list[object], size_bytes: int) -> int:
+        with self._store.reading() as tables:
+            estimated_bytes = sum(tables.commit_bytes(entry) for entry in entries if isinstance(entry, Commit))
+        return min(estimated_bytes, NEW_PAGE_COPIES * size_bytes)
+
+    def _obstacle(self, entries: list[object], needed_bytes: int, free_bytes: int, size_bytes: int) -> str:
+        """Return the hint for entries that do not fit, or "" if they do."""
+        store, margin_bytes = self._store, _margin(size_bytes)
+        spare_bytes = free_bytes - store.growth_bytes()
+        writes_rows = any(map(_writes_rows, entries))
+        if writes_rows and spare_bytes < margin_bytes and spare_bytes + store.unused_bytes() < margin_bytes:
+            return FULL
+        parts = [entry for entry in entries if isinstance(entry, Stage | StageImages | Fragment)]
+        with store.reading() as tables:
+            staged_bytes = sum(tables.staged_bytes(part.transaction) for part in parts)
+        if staged_bytes > max(spare_bytes // STAGED_COPIES, WRITE_BYTES):
+            return TOO_LARGE
+        if needed_bytes > max(spare_bytes - WRITE_BYTES, WRITE_BYTES):
+            return TOO_LARGE
+        # Even a deletion must not take the room of the checkpoint, which alone can shorten the write-ahead log.
+        is_checkpoint_possible = spare_bytes + self._promised_bytes >= 0  # else only the node's reserve can help
+        if store.has_long_wal and is_checkpoint_possible and spare_bytes < needed_bytes + WRITE_BYTES:
+            return HELD_BACK
+        return ""
 
 
 def cleanup_after(refused: Propose) -> bytes | None:
@@ -82,26 +116,9 @@ def cleanup_after(refused: Propose) -> bytes | None:
     return None
 
 
-def _obstacle(store: SqlitePart[StoreTables], entries: list[object], free_bytes: int, size_bytes: int) -> str:
-    """Return the hint for entries that do not fit, or "" if they do."""
-    growth_bytes = store.growth_bytes()
-    free_bytes -= growth_bytes
-    if free_bytes < ROOM_BYTES and any(map(_writes_rows, entries)) and free_bytes + store.unused_bytes() < ROOM_BYTES:
-        return FULL
-    commits = [entry for entry in entries if isinstance(entry, Commit)]
-    with store.reading() as tables:
-        needed_bytes = sum(map(tables.commit_bytes, commits))
-        parts = [entry for entry in entries if isinstance(entry, Stage | StageImages | Fragment)]
-        staged_bytes = sum(tables.staged_bytes(part.transaction) for part in parts)
-    if staged_bytes > max(free_bytes // STAGED_COPIES, WRITE_BYTES):
-        return TOO_LARGE
-    needed_bytes = min(needed_bytes, REWRITE_COPIES * size_bytes)
-    if needed_bytes > max(free_bytes, WRITE_BYTES):
-        return TOO_LARGE
-    # Even a deletion must not take the room of a large checkpoint, which alone can shorten the write-ahead log.
-    if commits and growth_bytes > WRITE_BYTES and 0 <= free_bytes < needed_bytes + WRITE_BYTES:
-        return HELD_BACK
-    return ""
+def _margin(size_bytes: int) -> int:
+    """Return the room below which rows are refused. It absorbs errors of the estimates, which grow with the file."""
+    return min(ROOM_BYTES + size_bytes // 8, ROOM_BYTES_MAX)
 
 
 def _decode(payload: bytes) -> object:

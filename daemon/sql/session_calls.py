@@ -12,7 +12,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
 from consensus.proposals.outcomes import Committed
-from daemon.sql.disk_room import cleanup_after, refusal_without_room
+from daemon.sql.disk_room import DiskRoom, cleanup_after
 from mesh.errors import DeadlineError, FreecloudError
 from mesh.loop.clock import reader
 from query.channel.endpoint import NodeChannel
@@ -47,14 +47,13 @@ class SessionCalls:
     ) -> None:
         self._line = line
         self._ledger = ledger
-        self._store = store
+        self._room = DiskRoom(store)
         self._is_current = is_current
         self._show = show
         self._nursery = nursery
         self._now = reader()
         self.under_way = 0
         """So many calls have no answer yet."""
-        self._proposed_bytes = 0  # of the entries that have no result yet
         self._has_ended = False
 
     def end(self) -> None:
@@ -71,12 +70,12 @@ class SessionCalls:
         if not isinstance(call, Propose):
             self._nursery.start_soon(self._ask, call, deadline)
             return
-        if (refusal := refusal_without_room(self._store, call, self._proposed_bytes)) is not None:
+        if (refusal := self._room.admit(call)) is not None:
             self._refuse(call, refusal, deadline)
             return
 
         def tell(told: Committed | FreecloudError) -> None:
-            self._proposed_bytes -= len(call.entry)
+            self._room.release(call)
             if self._has_ended:
                 return
             if isinstance(told, FreecloudError):
@@ -86,7 +85,6 @@ class SessionCalls:
             else:
                 self._nursery.start_soon(self._answer_later, Answer(call.number, told.detail), told.index, deadline)
 
-        self._proposed_bytes += len(call.entry)
         propose_soon(self._ledger, call.entry, deadline=deadline, tell=tell)
 
     def _refuse(self, call: Propose, refusal: Answer | Failure, deadline: float) -> None:

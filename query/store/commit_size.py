@@ -8,13 +8,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Collection
+from io import BytesIO
 
 import msgpack
 
 from consensus.fsm.sqlite_state import PAGE_BYTES, SqliteState
 from query.catalog.definitions import CATALOG, Index, Object, Table
 from query.store.catalog import Catalog
-from query.store.entries import Commit, ObjectChange
+from query.store.entries import Commit, ObjectChange, TableChanges
 from query.store.physical import create_index, indexes_of, is_rewritten, place_of
 from query.store.refusals import NotApplied
 from query.store.row_sizes import weight_of
@@ -29,6 +30,32 @@ COUNTED_ROWS_MAX = 20_000
 DECODED_BYTES_MAX = 16 * 1024 * 1024
 """A larger transaction is judged by its size alone, because decoding it would block the event loop."""
 
+NEW_PAGE_COPIES = 2
+"""A new page takes space in the write-ahead log, and again in the file."""
+
+SMALL_CHANGE_BYTES = 128 * 1024
+"""The indexes are not examined for a smaller change, because that would slow down ordinary statements."""
+
+_INDEXES = "SELECT sql FROM sqlite_schema WHERE type = 'index' AND tbl_name = ? AND sql IS NOT NULL"
+
+
+class _Writes:
+    """The sum of a transaction's changes to one table."""
+
+    def __init__(self) -> None:
+        self.rows = 0
+        self.new_bytes = 0
+        self.row_ids: list[int] = []  # of the updated and deleted rows
+
+    def add(self, changes: TableChanges) -> None:
+        self.new_bytes += len(changes.inserted) + len(changes.updated)
+        if changes.inserted:
+            self.rows += msgpack.Unpacker(BytesIO(changes.inserted)).read_array_header()
+        for packed in filter(None, (changes.updated, changes.deleted)):
+            row_ids = [row[0] for row in msgpack.unpackb(packed)]
+            self.row_ids += row_ids
+            self.rows += len(row_ids)
+
 
 def commit_bytes(state: SqliteState, catalog: Catalog, commit: Commit) -> int:
     """Estimate the disk space that a commit takes, with the parts that were sent ahead of it."""
@@ -36,7 +63,7 @@ def commit_bytes(state: SqliteState, catalog: Catalog, commit: Commit) -> int:
 
 
 def _row_changes_bytes(state: SqliteState, commit: Commit) -> int:
-    """Estimate the bytes that a commit's row changes add to the write-ahead log."""
+    """Estimate the space for a commit's row changes, and for deleting its staged parts."""
     staging = Staging(state)
     staged_bytes = staging.size_of(commit.staged) if commit.staged else 0
     if staged_bytes > DECODED_BYTES_MAX:
@@ -45,14 +72,28 @@ def _row_changes_bytes(state: SqliteState, commit: Commit) -> int:
         staged = list(staging.tables(commit.staged)) if commit.staged else []
     except NotApplied:  # they have expired, so the commit will be refused
         return 0
-    written_bytes = 0
-    changed: defaultdict[int, list[int]] = defaultdict(list)  # row ids by table
+    writes: defaultdict[int, _Writes] = defaultdict(_Writes)
     for changes in (*staged, *commit.tables):
-        written_bytes += len(changes.inserted) + len(changes.updated)
-        for rows in filter(None, (changes.updated, changes.deleted)):
-            changed[changes.table] += [row[0] for row in msgpack.unpackb(rows)]
-    table_bytes = sum(_bytes_of_pages(state, f"t{table}", row_ids) for table, row_ids in changed.items())
-    return written_bytes + table_bytes * 3 // 2  # half as much again for the indexes
+        writes[changes.table].add(changes)
+    return staged_bytes + sum(_table_bytes(state, f"t{table}", each) for table, each in writes.items())
+
+
+def _table_bytes(state: SqliteState, name: str, writes: _Writes) -> int:
+    """Estimate the space for the changes to one table and its indexes."""
+    if not writes.rows or not (columns := _columns(state, name)):  # it may have been dropped
+        return 0
+    row_bytes = _row_bytes(state, name, columns, min(writes.rows, SAMPLED_ROWS))
+    rows_per_page = max(1, PAGE_BYTES // row_bytes)
+    pages = len({row_id // rows_per_page for row_id in writes.row_ids})  # rows with adjacent ids share pages
+    table_bytes = NEW_PAGE_COPIES * writes.new_bytes + pages * max(PAGE_BYTES, row_bytes)
+    if table_bytes + writes.rows * PAGE_BYTES < SMALL_CHANGE_BYTES:
+        return table_bytes
+    total_bytes, row_count = table_bytes, _row_count(state, name)
+    for (statement,) in list(state.rows(_INDEXES, (name,))):
+        key_bytes = _key_bytes(state, name, columns, str(statement))
+        scattered_bytes = min(writes.rows * PAGE_BYTES, row_count * key_bytes)  # each key may be on another page
+        total_bytes += scattered_bytes + table_bytes * min(key_bytes, row_bytes) // row_bytes
+    return total_bytes
 
 
 def _definition_bytes(state: SqliteState, catalog: Catalog, change: ObjectChange) -> int:
@@ -69,13 +110,14 @@ def _definition_bytes(state: SqliteState, catalog: Catalog, change: ObjectChange
     if isinstance(new, Index):
         statements = [create_index(new, table)] if change.before == 0 and _has_columns(table, new) else []
     elif is_rewritten(table, new):
-        return 2 * _row_count(state, name) * _row_bytes(state, name, columns)  # in the write-ahead log, then the file
+        indexes = [str(statement) for (statement,) in state.rows(_INDEXES, (name,))]
+        row_bytes = _row_bytes(state, name, columns) + sum(_key_bytes(state, name, columns, each) for each in indexes)
+        return NEW_PAGE_COPIES * _row_count(state, name) * row_bytes
     else:
         known = indexes_of(table)
         statements = [statement for index, statement in indexes_of(new).items() if index not in known]
-    keys = [set(re.findall(r"\w+", place_of(statement))).intersection(columns) for statement in statements if statement]
-    entry_bytes = sum(_row_bytes(state, name, key) for key in keys)
-    return _row_count(state, name) * entry_bytes * 3 // 2 if keys else 0  # an index's pages are not full
+    key_bytes = sum(_key_bytes(state, name, columns, statement) for statement in statements if statement)
+    return _row_count(state, name) * key_bytes if key_bytes else 0
 
 
 def _has_columns(table: Table, index: Index) -> bool:
@@ -83,13 +125,10 @@ def _has_columns(table: Table, index: Index) -> bool:
     return all(part.column <= len(table.columns) for part in index.parts)
 
 
-def _bytes_of_pages(state: SqliteState, name: str, row_ids: list[int]) -> int:
-    """Estimate the size of the pages that hold these rows. Rows with adjacent ids share pages."""
-    if not (columns := _columns(state, name)):  # the table has been dropped
-        return 0
-    row_bytes = _row_bytes(state, name, columns, min(len(row_ids), SAMPLED_ROWS))
-    rows_per_page = max(1, PAGE_BYTES // row_bytes)
-    return len({row_id // rows_per_page for row_id in row_ids}) * max(PAGE_BYTES, row_bytes)
+def _key_bytes(state: SqliteState, name: str, columns: Collection[str], statement: str) -> int:
+    """Return the average space for one row in the index of a CREATE INDEX statement, whose pages are not full."""
+    key = set(re.findall(r"\w+", place_of(statement))).intersection(columns)
+    return _row_bytes(state, name, key) * 3 // 2
 
 
 def _columns(state: SqliteState, name: str) -> list[str]:

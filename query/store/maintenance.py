@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.fsm.sqlite_state import CHECKPOINT_PAGES, PAGE_BYTES
+from consensus.fsm.sqlite_state import CHECKPOINT_PAGES
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError
 from query.store.duplicates import Duplicates
@@ -37,8 +37,8 @@ WATCH_S_MAX = 3600.0
 FULL_RETRY_S = 10.0
 """The retry interval after the disk was full. No event signals that space is free again."""
 
-BACKFILL_ROOM_BYTES = 2 * CHECKPOINT_PAGES * PAGE_BYTES
-"""With less free disk space, a backfill waits, so that there is room to drop the index or to delete rows."""
+ROOM_BYTES = 16 * 1024 * 1024
+"""With less free disk space, work that would take more of it waits, so that there is room to drop or delete."""
 
 
 class StoreMaintenance:
@@ -62,26 +62,34 @@ class StoreMaintenance:
                         pass
                     await self._watch(tables.duplicates)
                 except NoSpace:
+                    await self._truncate_wal()
                     await trio.sleep(FULL_RETRY_S)
                     self._wanted.set()
 
     async def _do_next(self, tables: StoreTables) -> bool:
         """Backfill one index or delete part of a dropped table. Return False if no work is left."""
         await self._keep_up(tables.duplicates)
-        index = tables.filling.first()
+        index, table = tables.filling.first(), tables.leaving.first()
         if index is not None and self._has_room():
             await self._fill(tables, index)
-        elif (table := tables.leaving.first()) is not None:
+        elif table is not None and (self._has_room() or not self._store.has_long_wal):
             await self._do(partial(tables.leaving.remove_some, table))
-        elif index is not None:
-            raise NoSpace("the disk is full", why="cannot build an index")
+        elif index is not None or table is not None:
+            raise NoSpace("the disk is full", why="cannot build an index or delete a dropped table")
         else:
             tables.filling.rest()
             return False
         return True
 
+    async def _truncate_wal(self) -> None:
+        """Give back the space of the write-ahead log, which otherwise only the next write does."""
+        with suppress(NoSpace):  # the next attempt tries again
+            await trio.to_thread.run_sync(self._store.checkpoint)
+            self._store.schedule_wal_truncation()
+            await trio.to_thread.run_sync(self._store.checkpoint)
+
     def _has_room(self) -> bool:
-        return self._store.disk_space()[0] >= BACKFILL_ROOM_BYTES
+        return self._store.disk_space()[0] - self._store.growth_bytes() >= ROOM_BYTES
 
     async def _fill(self, tables: StoreTables, index: IncompleteIndex) -> None:
         """Backfill one index, stopping early if it is dropped or recreated, or if the disk runs short."""

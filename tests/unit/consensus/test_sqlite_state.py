@@ -346,6 +346,20 @@ def test_a_small_disk_gets_a_short_log_whose_checkpoint_fits(tmp_path: Path, mon
     assert (state.growth_bytes, Path(state.path).stat().st_size) == (0, size_bytes + growth_bytes)
 
 
+def test_the_log_of_a_transaction_that_did_not_fit_is_truncated(tmp_path: Path) -> None:
+    state = opened(tmp_path / "state")
+    with pytest.raises(NoSpace), state.batch():
+        for name in range(30):
+            put(state, name, bytes(1 << 20))
+        raise NoSpace("the disk is full")
+    (log,) = state.folder.glob("*-wal")
+    assert state.needs_checkpoint and log.stat().st_size > 20 << 20
+    state.checkpoint()
+    state.schedule_wal_truncation()
+    state.checkpoint()
+    assert (log.stat().st_size, state.needs_checkpoint) == (0, False)
+
+
 def test_a_state_at_rest_has_no_open_file(tmp_path: Path) -> None:
     def files() -> list[str]:
         links = (path.readlink() for path in Path("/proc/self/fd").iterdir() if path.is_symlink())

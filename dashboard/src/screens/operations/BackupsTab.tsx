@@ -233,9 +233,10 @@ function Timing({ schedule }: { schedule: BackupSchedule }) {
 
 function LastVerification({ schedule: { last_verification: checked } }: { schedule: BackupSchedule }) {
   if (!checked) return "None yet";
+  const result = checked.error ? "Failed" : "Passed";
   return (
     <>
-      {checked.error ? "Failed" : "Passed"} <Time at={checked.at} /> on {checked.node}
+      {checked.unfinished ? "Unfinished" : result} <Time at={checked.at} /> on {checked.node}
     </>
   );
 }

@@ -235,3 +235,26 @@ def test_a_schema_change_that_does_not_fit_is_refused(folder: Path, small: Path)
         connection.execute("CREATE INDEX ON notes (id)")
         connection.execute("INSERT INTO notes VALUES (0, '')")
         assert count_rows(node) == 60_001
+
+
+@pytest.mark.nightly
+def test_a_dropped_table_is_deleted_only_as_far_as_a_reader_leaves_room(folder: Path, small: Path) -> None:
+    insert = "INSERT INTO old SELECT repeat('x', 3000) FROM generate_series(1, 2000)"
+    with cluster(folder) as mesh, connect(node := mesh.add()) as connection, connect(node) as reader:
+        connection.execute("CREATE TABLE notes (id int, body text); CREATE TABLE old (body text)")
+        for _ in range(12):
+            connection.execute(insert)
+        (log,) = node.home.glob("**/sql/*-wal")
+        wait_until("the rows are in the file", lambda: log.stat().st_size < 8 << 20)
+        with (small / "filler").open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(small).free - (40 << 20))
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+        reader.execute("SELECT count(*) FROM notes")
+        connection.execute("DROP TABLE old")
+        wait_until("the deletion has filled the log", lambda: shutil.disk_usage(small).free < 17 << 20)
+        for _ in range(20):
+            connection.execute("TRUNCATE notes")
+        assert shutil.disk_usage(small).free > 8 << 20
+        reader.execute("COMMIT")
+        wait_until("the checkpoint ends", lambda: shutil.disk_usage(small).free > 30 << 20)
+        connection.execute("INSERT INTO notes VALUES (0, '')")

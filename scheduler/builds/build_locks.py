@@ -23,7 +23,8 @@ from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, ReplicaPlan
 NAMED_MAX = 5
 REFRESH = "to choose the versions again, run `freecloud deploy --refresh-packages`"
 
-_ERROR_LINE = re.compile(r"\berror\b|ERR[_!]", re.IGNORECASE)
+_ERROR_LINE = re.compile(r"\berror\b|ERR[_!]|conflict is caused by", re.IGNORECASE)
+"""pip explains a conflict on standard output, which may be read before the error."""
 
 
 class SupersededError(UnavailableError):

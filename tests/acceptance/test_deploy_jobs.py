@@ -119,7 +119,7 @@ def test_a_slow_deploy_undoes_neither_a_later_deploy_nor_a_removal(node, server,
 @pytest.mark.nightly
 def test_a_slow_deploy_keeps_a_setting_that_was_changed_meanwhile(node, server, tmp_path):
     deploy_folder(node, tmp_path, "changed")
-    with server.paused(), fetching(node, site(server, "changed")):
+    with server.paused(), fetching(node, site(server, "changed"), "--name", "changed"):
         assert node.run("apps", "set", "changed", "sticky=true").status == 0
     wait_until("the slow deploy has ended", lambda: not deploys(node))
     wait_until("its release serves", lambda: node.get("changed")[2] == b"changed")

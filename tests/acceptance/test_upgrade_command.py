@@ -257,7 +257,8 @@ def test_a_mesh_of_the_last_release_returns_to_it_after_serving_and_is_then_upgr
 
         all_serve(made, "old")
         assert all("/root/pipx/" in Path(f"/proc/{node.pid}/cmdline").read_text() for node in nodes)
-        wait_until("the old version has adopted the replicas", lambda: replicas() == before)
+        before = {(name, health, restarts + 1) for name, health, restarts in before}  # it lacks their ports' keys
+        wait_until("the old version has restarted the replicas", lambda: replicas() == before)
         wait_for_copies(made.mesh, 3)
         with connect(nodes[2]) as session:
             assert session.execute("SELECT text FROM kept").fetchall() == [("by the new version",)]

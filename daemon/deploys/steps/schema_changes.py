@@ -21,7 +21,9 @@ FILE_BYTES_MAX = 4 << 20
 _CODE = re.compile(r"\.[cm]?[jt]s$")
 _FROM_DRIZZLE = re.compile(r"drizzle-orm/(pg|sqlite|mysql)-core")
 _TOKEN = re.compile(r"""//.*|/\*(?s:.*?)\*/|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|`[^`]*`|\w+|\S""")
-_STATEMENT = re.compile(r"(?m)^(?=(?:export|import|const|let|type|interface|model|enum|view|generator|datasource)\b)")
+_STATEMENT = re.compile(
+    r"(?m)(?:^|;[ \t]*)(?=(?:export|import|const|let|type|interface|model|enum|view|generator|datasource)\b)"
+)
 _NOT_A_TABLE = re.compile(
     r"(export )?(import|interface|generator|datasource|type \w+ *[=<]|"
     r"const \w+\s*=\s*(relations\(|create(Insert|Select|Update)Schema\(|z\s*\.))"

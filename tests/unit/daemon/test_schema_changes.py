@@ -28,6 +28,8 @@ SOURCES = {
         "server.js": "",
     },
     "new column": {"db/schema.ts": DRIZZLE.replace("...", 'title: text("title"), ...')},
+    "new column on one line": {"db/schema.ts": DRIZZLE.replace("...", "title: text(), ...").replace("\n", " ")},
+    "one line": {"db/schema.ts": DRIZZLE.replace("\n", " ")},
     "shared column": {"db/schema.ts": DRIZZLE.replace('"owner"', '"author"')},
     "no table": {"db/schema.ts": DRIZZLE.partition("export")[0]},
     "prisma": {"schema.prisma": PRISMA},
@@ -75,6 +77,7 @@ def detected(command):
     ("command", "old", "new", "runs"),
     [
         (CREATE, "drizzle", "moved and reformatted", ""),
+        (CREATE, "drizzle", "one line", ""),
         (PRISMA_PUSH, "prisma", "other generator", ""),
         (PRISMA_PUSH, "prisma", "new field", PRISMA_PUSH),
     ],
@@ -84,7 +87,7 @@ async def test_only_a_changed_prisma_schema_is_pushed_again(deploy, command, old
     assert draft.manifest.release_command == runs
 
 
-@pytest.mark.parametrize("new", ["new column", "shared column", "no table"])
+@pytest.mark.parametrize("new", ["new column", "new column on one line", "shared column", "no table"])
 async def test_a_changed_drizzle_schema_is_refused(deploy, new):
     with pytest.raises(RefusedError, match=r"the schema in db/schema\.ts has changed"):
         await without_second_creation(*deploy(detected(CREATE), "drizzle", new))

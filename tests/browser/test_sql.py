@@ -170,7 +170,7 @@ def test_a_cancelled_run_stops_and_saves_nothing(page, mesh):
 
 
 @pytest.mark.nightly
-def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
+def test_a_large_result_shows_its_first_rows_and_is_downloaded_whole(page):
     visit(page, "/sql")
     run(page, "SELECT n, md5(n::text), n % 2 = 0 AS even, now(), ARRAY[n, 1] FROM generate_series(1, 25000) n")
     expect(page.get_by_text("Ran 1 statement")).to_be_visible()
@@ -180,7 +180,7 @@ def test_a_large_result_is_counted_but_only_its_first_rows_are_kept(page):
     assert page.get_by_role("row").count() < 60
     check_screen(page, "sql-large")
     name, text = _download(page, "Exact CSV")
-    assert (name, len(text.splitlines())) == ("result-first-10000-rows.csv", 10_001)
+    assert (name, len(text.splitlines())) == ("result.csv", 25_001)
     page.get_by_role("button", name="Open row 10000").click()
     check_screen(page, "sql-row")
 

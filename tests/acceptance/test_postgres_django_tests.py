@@ -1,5 +1,6 @@
 """Django's own test runner works in a deployed app that may have scratch databases."""
 
+import re
 import shutil
 
 import pytest
@@ -56,6 +57,9 @@ def test_manage_py_test_creates_clones_and_drops_its_databases():
         source = folder / "tasks"
         shutil.copytree(ROOT / "examples/django", source, ignore=shutil.ignore_patterns("*.yaml", "__pycache__"))
         (source / "app.yaml").write_text(MANIFEST)
+        # Django 5.2's parallel runner hangs with forkserver, the default start method since Python 3.14.
+        requirements = source / "requirements.txt"
+        requirements.write_text(re.sub(r"(?m)^django\b.*", "django>=6.1", requirements.read_text()))
         (source / "tasks/tests.py").write_text(TESTS)
         run(node, "deploy", source)
 

@@ -121,8 +121,8 @@ def test_a_hosted_app_reaches_its_database_with_no_trusted_node(sandbox: str) ->
 @pytest.mark.nightly
 def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
     with world_with("auto") as world:
-        laptop = world.laptop
-        world.attach(world.database.url())
+        laptop, query = world.laptop, f"sslmode=require&sslrootcert={world.database.root}"
+        world.attach(world.database.url(query))
         assert "no admin has allowed that" in world.deploy().err
         assert "no database of that name is attached" in world.deploy("other").err
         assert not laptop.client.get("/v1/apps")["apps"]
@@ -138,7 +138,7 @@ def test_an_admin_allows_changes_and_withdraws_the_url() -> None:
         assert world.visit()["PGPASSWORD"] == PASSWORD
 
         world.database.ask("ALTER ROLE tenant PASSWORD 'second'")
-        assert "restarting shop" in world.attach(world.database.url(password="second"), "--replace").err
+        assert "restarting shop" in world.attach(world.database.url(query, "second"), "--replace").err
         world.wait_for("PGPASSWORD", "second")
         assert world.visit()["results"] == ["stored", "stored"]
 

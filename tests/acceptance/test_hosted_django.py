@@ -68,6 +68,7 @@ def test_a_visitor_logs_in_while_the_laptop_is_off() -> None:
         assert laptop.up().status == 0
         with closing(Service.add(net, laptop, "box")) as service:
             service.variables |= wheels
+            service.prefix = net.authority.as_system_ca
             service.start()
             wait_until("the laptop has dialled", lambda: state_of(laptop, "box") == "alive")
             assert laptop.run("db", "attach", "neon", "--database", "--allow-direct", stdin=database.url()).status == 0

@@ -63,6 +63,12 @@ class Authority:
         self.path = folder / "authority.pem"
         self.path.write_bytes(certificate)
 
+    @property
+    def as_system_ca(self) -> tuple[str, ...]:
+        """Return the words that run a command for which this is a public CA. Apps do not get SSL_CERT_FILE."""
+        script = 'mount --bind "$0" /etc/ssl/certs/ca-certificates.crt && exec "$@"'
+        return ("unshare", "--mount", "sh", "-c", script, str(self.path))
+
     def issue(self, address: str) -> bytes:
         """Return a certificate for an IP address, followed by its private key."""
         key = ec.generate_private_key(ec.SECP256R1())

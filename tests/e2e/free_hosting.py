@@ -148,7 +148,7 @@ def free_hosting(folder: Path) -> Iterator[FreeHosting]:
         cloud(folder, net) as made,
     ):
         made.containers.environment |= wheels
-        made.containers.prefix = limits.prefix
+        made.containers.prefix = (*net.authority.as_system_ca, *limits.prefix)
         render, laptop = made.add(RenderDouble), net.node(net.machine("cone"), "laptop")
         laptop.environment |= made.environment(laptop.machine) | standalone.PASSPHRASE | wheels
         assert (done := laptop.up()).status == 0, done.err

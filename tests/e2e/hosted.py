@@ -27,6 +27,7 @@ class Service:
     url: str
     variables: dict[str, str]
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    prefix: tuple[str, ...] = ()  # runs each daemon
 
     @classmethod
     def add(cls, net: Internet, through: Daemon, name: str, *flags: str) -> Service:
@@ -42,7 +43,7 @@ class Service:
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("FREECLOUD_")}
         given = {**node.environment, **self.variables, "PORT": str(port), "FREECLOUD_HOME": str(node.home)}
         with (self.net.folder / f"{node.name}.log").open("wb") as log:
-            command = [*node.prefix, *node.command, "up"]
+            command = [*node.prefix, *self.prefix, *node.command, "up"]
             process = subprocess.Popen(command, env=inherited | given, stdout=log, stderr=log, start_new_session=True)
         self.processes.append(process)
         wait_until(f"{node.name} is ready", lambda: "\nready\n" in self.log(node) or process.poll() is not None)

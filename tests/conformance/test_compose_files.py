@@ -198,12 +198,14 @@ def _items(value: Any) -> list[Any]:
 
 
 def refusals(folder: Path, files: list[str]) -> tuple[Problem, ...]:
-    """Translate a project with both answers to its questions."""
+    """Translate a project with each answer to its questions."""
     try:
         project = load(FolderSource(folder), files, ENVIRONMENT)
-        folders = [question.folder for question in translate(project, Facts()).questions]
-        for use in set(FolderUse) - {FolderUse.SHARE}:  # that one needs a node
-            translation = translate(project, Facts(folders=dict.fromkeys(folders, use)))
+        questions = translate(project, Facts()).questions
+        for use in (FolderUse.IMPORT, FolderUse.SHIP):  # SHARE needs a node
+            # A mount whose content is not in the source can only start empty.
+            answers = {each.folder: FolderUse.EMPTY if each.volume else use for each in questions}
+            translation = translate(project, Facts(folders=answers))
             assert [app.service for app in translation.apps] == list(project.services) and not translation.questions
             for app in translation.apps:
                 assert parse(unflatten(app.app, flatten(app.text))) == parse(app.text) == app.manifest

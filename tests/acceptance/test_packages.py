@@ -221,7 +221,8 @@ def test_python_and_java_from_conda_forge(uplink):
     with scratch() as folder, cluster(folder) as made:
         (node,) = made.start(1)
         show = 'python -c "import sys, flask; print(sys.version)"; $JAVA_HOME/bin/java -version'
-        source = project(node, "web", "versions: {python: '>=3.13'}\npackages: [openjdk=21]\ninstall: pins.txt", show)
+        versions = "versions: {python: '>=3.13,<3.14'}"  # excludes the node's own Python, which would come first
+        source = project(node, "web", f"{versions}\npackages: [openjdk=21]\ninstall: pins.txt", show)
         Path(source, "pins.txt").write_text("flask\n")
         ok(node, "deploy", source)
         shown = page(node, "web")

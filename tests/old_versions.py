@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 from pathlib import Path
 
@@ -27,6 +28,19 @@ class NoHistory(Exception):
     """This checkout is a shallow one, or none of git's."""
 
 
+MISSING_CALLS = """import ctypes, signal
+
+
+def pidfd_send_signal(descriptor, number):
+    if ctypes.CDLL(None, use_errno=True).syscall(424, descriptor, number, 0, 0) < 0:
+        raise OSError(ctypes.get_errno(), "cannot send the signal")
+
+
+signal.pidfd_send_signal = pidfd_send_signal
+"""
+"""Old releases need this call, which portable builds of Python omit."""
+
+
 def unpack(folder: Path, commit: str) -> dict[str, str]:
     """Put that program into a new folder; returns what makes a command, and the daemon that it starts, that one."""
     folder.mkdir()
@@ -34,4 +48,6 @@ def unpack(folder: Path, commit: str) -> dict[str, str]:
     if packed.returncode:
         raise NoHistory(f"the project's history does not reach back to {commit[:10]}: {packed.stderr.decode()}")
     subprocess.run(["tar", "x", "-C", folder], input=packed.stdout, check=True)
+    if not hasattr(signal, "pidfd_send_signal"):
+        (folder / "sitecustomize.py").write_text(MISSING_CALLS)
     return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}

@@ -22,6 +22,7 @@ DETECT = schema(
     entry="string",
     image="string",
     secrets="string[]",
+    saved="boolean",
 )
 
 _handler = partial(LazyHandler, "daemon.api.apps.detection_handlers")

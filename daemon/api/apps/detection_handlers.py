@@ -52,6 +52,7 @@ async def detect_app(call: Call) -> Detection:
         texts,
         name=name,
         process=process,
+        arguments=None if request.get("saved") else (),
         secrets=[*(request.get("secrets") or ()), *own_secrets, *stored_variables(app)],
         stored=stored_settings(app),
         group=group_of(app, main if process else app, process),

@@ -3,7 +3,7 @@
 import { ApiError } from "@/api/errors";
 import type { Detection } from "@sdk/schema";
 import { NO_FILES } from "@sdk/source/containers";
-import { detect, type DetectRequest, nameFrom } from "@sdk/source/detect";
+import { chooses, detect, type DetectRequest, nameFrom } from "@sdk/source/detect";
 import { type Edits, readManifest } from "@sdk/source/manifest";
 import { select } from "@sdk/source/select";
 import { readText } from "@sdk/source/text";
@@ -60,9 +60,25 @@ export async function detectedDraft(
 /** Detect again with the final name and secrets, because both decide whether and whose database the app gets. */
 export async function redetected(project: Project, draft: Draft, values: Record<string, string>): Promise<Draft> {
   if (!draft.detection || draft.base !== draft.original) return draft;
-  const name = draft.edits.name === undefined ? undefined : readManifest(textOf(draft))?.value("name");
-  const detection = await detectApp(project, { ...draft.wish, name, process: draft.process }, values);
+  const detection = await detectApp(
+    project,
+    { ...draft.wish, name: editedName(draft), process: draft.process },
+    values,
+  );
   return { ...draft, detection, original: detection.manifest ?? "", base: detection.manifest ?? "" };
+}
+
+function editedName(draft: Draft) {
+  return draft.edits.name === undefined ? undefined : readManifest(textOf(draft))?.value("name");
+}
+
+/** Return a draft as `freecloud init` would save it. In a file, the guessed sizes would otherwise become limits. */
+export async function draftToSave(project: Project, draft: Draft): Promise<Draft> {
+  const isDetected = draft.detection && draft.base === draft.original && !draft.process && !draft.wish?.image;
+  if (!isDetected || "resources.memory" in draft.edits) return draft;
+  const [name, database] = [editedName(draft), chooses(draft.detection, "database")];
+  const detection = await detectApp(project, { ...draft.wish, name, database, saved: true }, {});
+  return { ...draft, detection, base: detection.manifest ?? "" };
 }
 
 /** Have the node write the manifest of an image. The id in its last line takes the place of a project's. */
@@ -78,7 +94,7 @@ export function warningsOf(detection: Detection | undefined): string[] {
   return detection?.warnings.map((text) => text.replace(/; deploy another app for each.*/s, offer)) ?? [];
 }
 
-type Wishes = Pick<DetectRequest, "name" | "process"> & Wish;
+type Wishes = Pick<DetectRequest, "name" | "process" | "database" | "saved"> & Wish;
 
 async function detectApp(project: Project, wishes: Wishes, values: Record<string, string>): Promise<Detection> {
   if (wishes.image) return (await detectImage(wishes.image, wishes.name))[0];

@@ -75,7 +75,7 @@ export function ReviewStep({ project, draft, review }: { project: Project; draft
               : project.kind !== "image" && "Run in the project's folder:"
           }
         >
-          {(mustSave || !draft.path) && <SaveManifestButton draft={draft} />}
+          {(mustSave || !draft.path) && <SaveManifestButton project={project} draft={draft} />}
         </CardHeader>
         <CardContent className="flex flex-col gap-2">
           <Command text={commandsOf(project, draft, review, state.secrets).join(" &&\n")} />

@@ -180,7 +180,9 @@ function Success({ name, run, result }: OutcomeProps) {
           <Button asChild size="sm">
             <Link href={`/apps/${name}`}>View the app</Link>
           </Button>
-          {project && draft && (!draft.path || needsSaving(project, draft)) && <SaveManifestButton draft={draft} />}
+          {project && draft && (!draft.path || needsSaving(project, draft)) && (
+            <SaveManifestButton project={project} draft={draft} />
+          )}
           {others.map((process) => (
             <Button
               key={process}

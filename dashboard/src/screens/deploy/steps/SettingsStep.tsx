@@ -43,7 +43,7 @@ export function SettingsStep({ project, draft }: { project: Project; draft: Draf
       <Card>
         <CardHeader title="Settings" description={describe(draft)}>
           <ViewSwitch isYaml={isYaml} canShowForm={!!manifest} onChange={setWantsYaml} />
-          <SaveManifestButton draft={draft} />
+          <SaveManifestButton project={project} draft={draft} />
         </CardHeader>
         <CardContent className="flex flex-col gap-4">
           <SourceKinds project={project} value={(!draft.path && buildOf(manifest)?.path) || ""} />

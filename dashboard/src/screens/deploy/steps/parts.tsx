@@ -2,7 +2,9 @@
 
 import { ArrowLeft, ChevronRight, Download } from "lucide-react";
 import type { ReactNode } from "react";
+import { toast } from "sonner";
 
+import { asApiError } from "@/api/errors";
 import { Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
@@ -10,6 +12,7 @@ import { Field, Select } from "@/components/ui/input";
 import { saveText } from "@/lib/download";
 
 import { fileNameOf } from "../commands";
+import { draftToSave } from "../drafts";
 import { type Draft, type Step, textOf } from "../machine";
 import { defaultManifest, type Project } from "../source/project";
 import { chooseSettings, composeOptions, dispatch, planProject } from "../store";
@@ -79,10 +82,20 @@ export function Disclosure({ summary, open, children }: { summary: ReactNode; op
   );
 }
 
-export function SaveManifestButton({ draft }: { draft: Draft }) {
+export function SaveManifestButton({ project, draft }: { project: Project; draft: Draft }) {
   const name = fileNameOf(draft).replace(/.*\//, "");
+  const save = async () => {
+    try {
+      const saved = await draftToSave(project, draft);
+      saveText(name, textOf(saved));
+      const shown = draft.detection?.warnings ?? [];
+      for (const text of saved.detection?.warnings ?? []) if (!shown.includes(text)) toast.warning(text);
+    } catch (error) {
+      toast.error(asApiError(error).message);
+    }
+  };
   return (
-    <Button variant="outline" size="sm" onClick={() => saveText(name, textOf(draft))}>
+    <Button variant="outline" size="sm" onClick={() => void save()}>
       <Download aria-hidden />
       Save {name}
     </Button>

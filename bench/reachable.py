@@ -48,7 +48,7 @@ class Visitor(threading.Thread):
 
     def __init__(self, mesh: LanMesh, first: str, *, age_s: float = 0.0, retries: bool = False) -> None:
         super().__init__()
-        self._server, self._context, self._first, self._retries = mesh.server, mesh.ca.client_context(), first, retries
+        self._server, self._tls, self._first, self._retries = mesh.server, mesh.ca.client_context(), first, retries
         self._age_s, self._expires = age_s, 0.0
         self.addresses: list[str] = []
         self.succeeded_at = self.gap_s = 0.0
@@ -77,7 +77,7 @@ class Visitor(threading.Thread):
                 socket.create_connection((address, 443), PATIENCE_S) as plain,
                 closing(http.client.HTTPConnection(NAME)) as connection,
             ):
-                connection.sock = self._context.wrap_socket(plain, server_hostname=NAME)
+                connection.sock = self._tls.wrap_socket(plain, server_hostname=NAME)
                 connection.request("GET", "/")
                 with connection.getresponse() as response:
                     return response.status == 200

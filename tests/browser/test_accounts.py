@@ -1,5 +1,7 @@
 """Accounts on the dashboard, at a phone's width: adding a user, the link, passwords, codes, sessions and removal."""
 
+from urllib.parse import urlsplit
+
 import pytest
 from playwright.sync_api import expect
 
@@ -35,7 +37,8 @@ def add_user(page, name, scope):
     dialog.get_by_label("Scope").select_option(scope)
     dialog.get_by_role("button", name="Add user").click()
     link = page.locator("[data-copy=link]").inner_text()
-    expect(dialog).to_contain_text("the link works only on the node's machine")
+    is_local = urlsplit(link).hostname in ("127.0.0.1", "localhost")
+    assert ("the link works only on the node's machine" in dialog.inner_text()) == is_local
     page.get_by_role("button", name="Done").click()
     return link
 

@@ -93,7 +93,8 @@ def with_overrides(*words: str) -> tuple[str, ...]:
         if word.startswith("--") or not groups:
             groups.append([])
         groups[-1].append(word)
-    last = {" ".join(each) if each[0].startswith("--label") else each[0].partition("=")[0]: each for each in groups}
+    repeatable = ("--label", "--keeper")
+    last = {" ".join(each) if each[0].startswith(repeatable) else each[0].partition("=")[0]: each for each in groups}
     return tuple(word for each in last.values() for word in each)
 
 

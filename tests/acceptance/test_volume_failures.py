@@ -205,7 +205,7 @@ def test_another_app_cannot_read_a_volume_or_its_mirror(mesh):
 
 
 @pytest.mark.nightly
-def test_a_file_saved_by_renaming_is_kept_and_a_damaged_volume_can_be_restored(mesh):
+def test_a_file_saved_by_renaming_is_kept_and_a_restore_saves_a_locked_file(mesh):
     (node,) = mesh.start(1)
     (source := mesh.folder / "source").mkdir()
     save = "(cat state; echo {}) > new; mv new state"
@@ -220,9 +220,11 @@ def test_a_file_saved_by_renaming_is_kept_and_a_damaged_volume_can_be_restored(m
     run(node, "volumes", "snapshot", APP)
     number = listed(node)["volumes"][0]["snapshot"]
     run(node, "apps", "exec", APP, "-n", "--", "sh", "-c", "cd $FREECLOUD_VOLUME_DATA; echo x > locked; chmod 0 locked")
-    assert "was set aside" in run(node, "volumes", "restore", APP, number).err
+    assert f"snapshot {number + 1} holds what was replaced" in run(node, "volumes", "restore", APP, number).out
     assert run(node, "apps", "exec", APP, "-n", "--", "cat", "state").out.split() == ["release", "stop"]
-    assert len(listed(node)["set_aside"]) == len(list(node.home.glob(f"volumes/{APP}/data.*/locked"))) == 1
+    run(node, "volumes", "restore", APP, number + 1)
+    unlock = "cd $FREECLOUD_VOLUME_DATA; chmod u+r locked; cat locked"
+    assert run(node, "apps", "exec", APP, "-n", "--", "sh", "-c", unlock).out == "x\n"
 
 
 @pytest.mark.nightly

@@ -118,6 +118,7 @@ async def test_the_container_sees_each_client_and_answers_from_the_address_that_
         assert await ask(client) == [NEIGHBOUR, 40000]
         assert (await ask(client, host=NODE_TOO))[0] == NEIGHBOUR
         assert (await ask(await node.client(port=INNER)))[0] == NEIGHBOUR, "a peer that uses the server's own port"
+        await node.publish_udp(is_public=True)
         assert (await ask(await node.client(OUTSIDER_V6), host=NODE_V6))[0] == seen_address(OUTSIDER_V6)
         with trio.socket.socket(type=socket.SOCK_DGRAM) as local:
             assert (await ask(local, host="127.0.0.5"))[0] == CONTAINER_ADDRESS

@@ -120,5 +120,5 @@ def test_an_app_that_takes_all_memory_harms_no_other(node, tmp_path, hog):
 
     wait_until("the app is named", lambda: any(text.startswith(f"{hog}-hog-") for text in kills()))
     assert node.get("web")[0] == 200 and node.pid == pid
-    assert all("-hog-" in text for text in kills())
+    assert not [text for text in kills() if "-hog-" not in text]
     assert not any(each["restarts"] for name, each in replicas(node).items() if "-hog-" not in name)

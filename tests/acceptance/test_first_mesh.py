@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
+from tests.e2e.leftovers import processes_of
 from tests.tools.schema_check import misfits_printed
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "whereami" / "app.yaml"
@@ -92,18 +93,13 @@ def test_apps_outlive_the_daemon_and_a_dead_node_is_replaced(mesh: Cluster) -> N
 def app_pids(node: Daemon) -> set[int]:
     """The pids of the example's processes that run out of this node's home."""
     found = set()
-    for folder in Path("/proc").iterdir():
-        if not folder.name.isdigit():
-            continue
+    for pid in processes_of(node.home):
         try:
-            words = (folder / "cmdline").read_bytes().split(b"\0")
-            environment = (folder / "environ").read_bytes()
+            words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         except OSError:
             continue
-        # Nodes of tests that run at the same time have the same names, but other homes.
-        is_here = f"HOME={node.home}/".encode() in environment
-        if is_here and any(word.endswith(b"app.py") for word in words):
-            found.add(int(folder.name))
+        if any(word.endswith(b"app.py") for word in words):
+            found.add(pid)
     return found
 
 

@@ -21,8 +21,8 @@ from mesh.errors import FreecloudError, UnavailableError, UpgradeNeeded
 from mesh.http.asgi import Application, Receive, Scope, Send
 from mesh.levels import MINIMUM_LEVEL
 
-EARLY_FEATURES = ("shards",)
-"""The features whose background tasks do not wait for the level."""
+EARLY_FEATURES = ("shards", "sleeping nodes")
+"""The features whose background tasks do not wait for the level. A gateway that sleeps may be a node's only link."""
 
 EARLY_REQUESTS = re.compile(
     r"(GET|HEAD) (/healthz|/v1/status|/v1/services|/v1/nodes|/v1/nodes/[^/]+(/why|/removal)?)"

@@ -24,6 +24,7 @@ SYNC_S = 180.0
 SYNCTHING = """\
 name: {name}
 image: test/syncthing:1
+public: true
 kind: service
 port: 22000
 publish: {{{port}/udp: 22000}}

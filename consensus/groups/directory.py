@@ -14,6 +14,7 @@ from consensus.groups import SLOTS
 from consensus.ledger.ledger_entries import ForPart, Result
 from consensus.ledger.ledger_facts import Context, done, missing, refused
 from consensus.replica.epochs import EPOCH_MARK_BITS, epoch_of
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
@@ -37,6 +38,7 @@ class FoundGroup:
 
     slot: int
     voters: Stores
+    main: NodeId | None = added(31, None)
 
 
 @DIRECTORY.message("groups.note-epoch")
@@ -60,6 +62,7 @@ class GroupRecord:
     voters: Stores  # the initial voters
     founder: NodeId
     epoch: int
+    main: NodeId | None = added(31, None)  # of the initial voters
 
 
 @DIRECTORY.message("groups.directory")
@@ -89,9 +92,10 @@ class Directory:
         except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about groups cannot be read", str(error))
         match change:
-            case FoundGroup(slot=slot, voters=voters) if slot in SLOTS and voters:
+            case FoundGroup(slot=slot, voters=voters, main=main) if slot in SLOTS and voters:
                 mark = epoch_of(context.term) % (1 << EPOCH_MARK_BITS) >> 1  # 0 in the first epoch
-                self._groups.setdefault(slot, GroupRecord(slot, mark << SLOT_BITS | slot, voters, context.proposer, 1))
+                record = GroupRecord(slot, mark << SLOT_BITS | slot, voters, context.proposer, 1, main)
+                self._groups.setdefault(slot, record)
                 return done()
             case NoteEpoch(slot=slot, epoch=epoch):
                 if slot not in self._groups:

@@ -11,9 +11,11 @@ from collections import Counter
 from collections.abc import Container, Iterator
 
 from consensus.groups import SLOTS
+from consensus.groups.directory import FoundGroup
 from consensus.layout.table import PARTITIONS
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.voters import VOTERS_KEPT, is_eligible, may_keep_vote, voter_count
+from consensus.raft.messages import Configuration
 from mesh.names import NodeId
 
 ARC = PARTITIONS // len(SLOTS)
@@ -44,6 +46,14 @@ def desired_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = (
     stopped = [node_id for node_id, member in ledger.members.items() if node_id in voters and may_keep_vote(member)]
     stopped.sort(key=lambda node_id: (node_id in ledger.outs, node_id))
     return frozenset(chosen.union(stopped[: max(0, VOTERS_KEPT - len(chosen))]))
+
+
+def founding_entry(slot: int, ledger: LedgerState, configuration: Configuration) -> FoundGroup:
+    """Return the entry that creates a group with the voters and the main node of the cluster state's configuration."""
+    members = ledger.active_members()
+    voters = sorted(configuration.voters & members.keys())
+    stores = tuple((node_id, members[node_id].boot.store_id) for node_id in voters)
+    return FoundGroup(slot, stores, configuration.main if len(voters) == 2 else None)
 
 
 def _along_the_ring(slot: int, ledger: LedgerState) -> Iterator[NodeId]:

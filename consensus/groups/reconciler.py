@@ -4,6 +4,8 @@
     node is desired                  → enrolled → learner → voter, replacing one that is not desired
     the leader is not desired        → it hands over, and its successor removes it
     the leader is stopping           → it hands over, even if it stays a voter
+    the mesh has a main node         → it gets that role here too, and leads
+    the main node is alone           → it becomes the only voter here too, even if it did not lead
 
 The group stays available throughout. Every trusted node already has a copy, so a change transfers almost no data.
 
@@ -13,6 +15,7 @@ The reconciler does no I/O: it calls the group and reports when it should run ag
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from math import inf
 
 from consensus.groups.placement import desired_voters
@@ -20,10 +23,12 @@ from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import Enrol, KeyFloor, for_group
 from consensus.ledger.ledger_entries import LEDGER, Proposal
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.main_node import should_lead
 from consensus.ledger.voters import is_stopping
 from consensus.proposals.messages import NO_SESSION
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import RaftStatus
+from consensus.raft.solo import is_main
 from consensus.replica.group_core import HAND_OVER_S, HAND_OVER_S_MAX
 from mesh.dataclass import dataclass
 from mesh.machine import NO_DEADLINE
@@ -35,11 +40,15 @@ TOKEN = 0
 POLL_S_MIN, POLL_S_MAX = 0.02, 1.0
 """Polling backoff range, because no event signals that a learner has caught up or a voter is reachable again."""
 
+GO_ALONE_RETRY_S = 0.2
+"""A main node cannot campaign for a moment after it has confirmed another leader's lease, or after its start."""
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
     voters: frozenset[NodeId]
     learners: frozenset[NodeId]
+    main: NodeId | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +114,23 @@ def next_step(
     return HandOver() if hands_over else None
 
 
+def with_main(step: Step | None, configuration: Configuration, of_ledger: Configuration) -> Step | None:
+    """Give a change of voters its main node, or return a change of the main node if no other change is due.
+
+    Args:
+        step: The result of `next_step`.
+        configuration: The group's configuration.
+        of_ledger: The cluster state's. Unless that has two voters, a group with two keeps its own main node.
+    """
+    if isinstance(step, Enrol | KeyFloor):
+        return step
+    change = step if isinstance(step, Change) else Change(configuration.voters, configuration.learners)
+    main = of_ledger.main if of_ledger.voters == change.voters else configuration.main
+    if main not in change.voters or len(change.voters) != 2:
+        main = None
+    return replace(change, main=main) if step is change or main != configuration.main else step
+
+
 def should_hand_over(me: NodeId, voters: frozenset[NodeId], ledger: LedgerState) -> bool:
     """Return whether this leader should transfer leadership because its node is shutting down.
 
@@ -125,15 +151,21 @@ class MembershipReconciler:
         self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         self.again_at = NO_DEADLINE
 
-    def reconcile(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
+    def reconcile(self, now: float, ledger: LedgerState, of_ledger: Configuration, wall_ms: int) -> bool:
         """Take the next step towards the desired voters; return whether the Raft group may now have I/O to do.
 
-        Call this at `again_at`, and whenever the cluster state or the group's leader or voters change.
+        Call this at `again_at`, and whenever the cluster state or the group's leader or voters change. `of_ledger`
+        is the cluster state's Raft configuration.
         """
+        me = self._group.mark.node_id
+        if of_ledger.all_voters() == (me,) and is_main(self._group.configuration, me):
+            self._group.go_alone(now)
+            self.again_at = now + GO_ALONE_RETRY_S
+            return True
         raft = self._group.status().raft if self._group.is_leader else None
         if raft is None:
             self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
-        step = None if raft is None else self._step(raft, ledger)
+        step = None if raft is None else self._step(raft, ledger, of_ledger)
         if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
             self.again_at, self._pause_s = NO_DEADLINE, POLL_S_MIN
             return False
@@ -142,7 +174,7 @@ class MembershipReconciler:
         self.again_at = now + self._pause_s
         return True
 
-    def _step(self, raft: RaftStatus, ledger: LedgerState) -> Step | None:
+    def _step(self, raft: RaftStatus, ledger: LedgerState, of_ledger: Configuration) -> Step | None:
         me, state, configuration = self._group.mark, self._group.state, raft.configuration
         is_changing = configuration.is_joint or raft.configuration_index > raft.applied
         is_unapplied = raft.applied < raft.commit or (raft.term, raft.applied) < self._appended
@@ -154,15 +186,18 @@ class MembershipReconciler:
             return key_floor
         if key_floor.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
             return None  # the local cluster state is behind; only a recovery can make it forget a member
-        return next_step(
+        is_of_two = (of_ledger.solo or of_ledger.main) and of_ledger.voters <= ledger.active_members().keys()
+        step = next_step(
             me.node_id,
             configuration,
-            desired_voters(self._slot, ledger, configuration.voters),
+            of_ledger.voters if is_of_two else desired_voters(self._slot, ledger, configuration.voters),
             stores={node: member.boot.store_id for node, member in ledger.active_members().items() if member.trusted},
             enrolled=state.stores,
             ready=frozenset(peer.node_id for peer in raft.progress if peer.may_vote),
-            hands_over=should_hand_over(me.node_id, configuration.voters, ledger),
+            hands_over=should_hand_over(me.node_id, configuration.voters, ledger)
+            or should_lead(ledger, configuration.main, me.node_id),
         )
+        return with_main(step, configuration, of_ledger)
 
     def _execute(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
         group = self._group
@@ -173,8 +208,8 @@ class MembershipReconciler:
                     return False
                 self._appended = raft.term, raft.last_index + 1
                 return True
-            case Change(voters=voters, learners=learners):
-                return isinstance(group.change_membership(now, voters, learners), int)
+            case Change(voters=voters, learners=learners, main=main):
+                return isinstance(group.change_membership(now, voters, learners, main), int)
             case HandOver():
                 return now >= self._hand_over_at and self._hand_over(now)
             case Wait():

@@ -17,9 +17,10 @@ import trio
 
 from consensus.fsm.parts import ClosablePart
 from consensus.groups.calls import GroupCalls, GroupRouter
-from consensus.groups.directory import FoundGroup, GroupRecord, for_directory
+from consensus.groups.directory import GroupRecord, for_directory
 from consensus.groups.hosted import WAKE_EVERY_S, HostedGroup
 from consensus.groups.liveness import LIVENESS, Liveness, Notice
+from consensus.groups.placement import founding_entry
 from consensus.groups.reconciler import key_floor_of
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
@@ -140,9 +141,7 @@ class Groups:
         """
         while (hosted := await self.open(slot, deadline=deadline)) is None:
             await self._ledger.read_barrier(deadline=deadline)
-            members = self._ledger.state.active_members()
-            voters = sorted(self._ledger.status().configuration.voters & members.keys())
-            entry = for_directory(FoundGroup(slot, tuple((node, members[node].boot.store_id) for node in voters)))
+            entry = for_directory(founding_entry(slot, self._ledger.state, self._ledger.configuration))
             done = await self._ledger.propose(entry, deadline=deadline)
             await self._ledger.wait_index(done.index, deadline=deadline)
         return hosted
@@ -202,8 +201,8 @@ class Groups:
         return [
             slot
             for slot, hosted in sorted(self._hosted.items())
-            if quorum.is_quorum(configuration := hosted.group.configuration, [*others, node_id])
-            and not quorum.is_quorum(configuration, [*others])
+            if quorum.can_continue(configuration := hosted.group.configuration, [*others, node_id])
+            and not quorum.can_continue(configuration, [*others])
         ]
 
     async def wait_until_not_needed(
@@ -341,7 +340,7 @@ class Groups:
                 is_changed = hosted.group.admit(now, is_admitted=self._is_registered and not hosted.is_outdated)
                 if hosted.is_outdated:  # if it must resync, find out before this node votes anywhere again
                     hosted.wake_up()
-                if hosted.reconciler.reconcile(now, ledger, self._wall_ms()) or is_changed:
+                if hosted.reconciler.reconcile(now, ledger, self._ledger.configuration, self._wall_ms()) or is_changed:
                     hosted.wake_host()
         self._reconcile_at = min((hosted.reconciler.again_at for hosted in self._hosted.values()), default=NO_DEADLINE)
         self._liveness.refresh(now)

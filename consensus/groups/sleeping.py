@@ -255,9 +255,16 @@ class SleepingGroup(Group):
         else:
             self._core.reads.append(ReadRefused(token, "this node is still catching up"))
 
-    def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
+    def change_membership(
+        self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId], main: NodeId | None = None
+    ) -> int | Refusal:
         self.wake_up(now)
-        return super().change_membership(now, voters, learners)
+        return super().change_membership(now, voters, learners, main)
+
+    def go_alone(self, now: float) -> None:
+        self.wake_up(now)
+        if self._is_admitted:
+            super().go_alone(now)
 
     def transfer(self, now: float) -> NodeId | Refusal:
         self.wake_up(now)
@@ -289,7 +296,7 @@ class SleepingGroup(Group):
         elif not self.is_asleep:
             super().peer_link_closed(now, node_id)
 
-    def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
+    def serve_pull(self, now: float, request: PullRequest, requester: NodeId | None = None) -> PullAnswer:
         """Answer a peer's request for log entries without waking this idle Raft group.
 
         Raises UnavailableError until this node has caught up with the group's last forced recovery.
@@ -300,6 +307,6 @@ class SleepingGroup(Group):
         applied, term = self._core.position()
         if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
             raise UnavailableError("this node has not caught up since the last recovery")
-        answer = super().serve_pull(now, request)
+        answer = super().serve_pull(now, request, requester)
         may_be_stale = self.is_asleep and self._replica is None  # it may be stale, so send the peer elsewhere
         return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if may_be_stale else answer

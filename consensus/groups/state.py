@@ -17,7 +17,7 @@ from consensus.ledger.ledger_entries import LEDGER, ForPart, OpenSession, Propos
 from consensus.ledger.ledger_facts import Context, done, refused
 from consensus.ledger.records import Session
 from consensus.ledger.sessions import add_session, cached_result, store_result
-from consensus.raft.messages import LogEntry, ReplicaMark, SnapshotMeta, configuration_of
+from consensus.raft.messages import Configuration, LogEntry, ReplicaMark, SnapshotMeta
 from consensus.replica.group_effects import PeerFact, PeerFacts, StateMachine
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
@@ -72,7 +72,9 @@ def for_group(change: Enrol | KeyFloor) -> ForPart:
 
 def genesis(record: GroupRecord) -> tuple[SnapshotMeta, bytes]:
     """Return the initial snapshot from which every node starts this group."""
-    configuration = configuration_of(frozenset(node_id for node_id, _ in record.voters))
+    configuration = Configuration(
+        frozenset(node_id for node_id, _ in record.voters), frozenset(), frozenset(), record.main
+    )
     return SnapshotMeta(0, 0, configuration), GROUP.encode(GroupSnapshot(0, record.voters, (0, 0), (), b""))
 
 

@@ -16,6 +16,8 @@ from consensus.ledger.ledger_entries import (
     CreateMesh,
     DropKey,
     MarkBack,
+    MarkLeaving,
+    MarkNewerData,
     MarkOut,
     MarkRelearned,
     MarkSeen,
@@ -25,6 +27,7 @@ from consensus.ledger.ledger_entries import (
     RemoveMember,
     Result,
     RotateKey,
+    SetMainNode,
     VoidInvite,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
@@ -246,6 +249,7 @@ def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result
     known, new = member.boot, entry.boot
     if new == known:
         return done("same")
+    member = replace(member, is_leaving=False, has_newer_data=False)
     if new.store_id != known.store_id:
         if not entry.new_store:
             what = "comes back from a copy of its home" if entry.copied else "has another log than the mesh knows"
@@ -291,6 +295,35 @@ def mark_relearned(facts: Facts, entry: MarkRelearned, context: Context) -> Resu
     if member is None:
         return missing(f"no member {entry.node_id}")
     facts.members[entry.node_id] = replace(member, relearn=False)
+    return done()
+
+
+def mark_leaving(facts: Facts, entry: MarkLeaving, context: Context) -> Result:
+    member = facts.members[context.proposer]
+    if member.boot.counter != entry.boot_counter:
+        return conflict(f"{member.name} is not stopping", "it has restarted since")
+    facts.members[member.node_id] = replace(member, is_leaving=True)
+    return done()
+
+
+def mark_newer_data(facts: Facts, entry: MarkNewerData, context: Context) -> Result:
+    member = facts.active(entry.node_id)
+    if member is None:
+        return missing(f"no member {entry.node_id}")
+    facts.members[entry.node_id] = replace(member, has_newer_data=True)
+    return done()
+
+
+def set_main_node(facts: Facts, entry: SetMainNode, context: Context) -> Result:
+    if entry.node_id is not None:
+        member = facts.active(entry.node_id)
+        if member is None:
+            return missing(f"no member {entry.node_id}")
+        if not member.is_always_on:
+            return refused("member.main", f"{member.name} cannot be the main node", "it is not an always-on node")
+        facts.mesh = replace(facts.founded, main_node=entry.node_id)
+    if entry.waits_for_both is not None:
+        facts.mesh = replace(facts.founded, waits_for_both=entry.waits_for_both)
     return done()
 
 
@@ -348,7 +381,8 @@ def open_epoch(facts: Facts, entry: OpenEpoch, context: Context) -> Result:
     if entry.epoch <= facts.founded.epoch:
         return conflict("that epoch is past", f"the mesh is in epoch {facts.founded.epoch}")
     recovered_ms = context.time_ms if facts.founded.feature_level >= 31 else 0
-    facts.mesh = replace(facts.founded, epoch=entry.epoch, recovered_ms=recovered_ms)
+    main_node = entry.survivor or facts.founded.main_node
+    facts.mesh = replace(facts.founded, epoch=entry.epoch, recovered_ms=recovered_ms, main_node=main_node)
     return done(str(entry.epoch))
 
 

@@ -8,6 +8,7 @@ from consensus.ledger.records import BootMark, Member
 from consensus.log.log_mirror import LogMirror
 from consensus.raft.messages import EntryKind, ReplicaMark
 from consensus.replica.group_effects import Fenced, PeerFact, PeerFacts, StateMachine
+from consensus.replica.pull import NEWER
 from mesh.errors import FencedError
 from mesh.names import NodeId
 
@@ -80,8 +81,16 @@ class CloneGuard:
 def fenced_error(event: Fenced) -> FencedError:
     """Return the error for a node that is shut out of Raft because a clone replaced it or its log diverged.
 
-    `fenced.clone` stops the node, and `fenced.diverged` makes it resync.
+    `fenced.clone` and `fenced.newer` stop the node, and `fenced.diverged` makes it resync.
     """
+    if event.is_newer:
+        return FencedError(
+            "this node has stopped, because it has acknowledged changes that the main node has lost",
+            why=f"{event.why}; this node's data is unchanged",
+            hint="to continue from this node's data, stop the main node, start this one and run `freecloud recover` "
+            "here; to give that data up, run `freecloud nodes replace` with this node's name on the main node",
+            code=NEWER,
+        )
     if event.is_replaced:
         return FencedError(
             "another copy of this node has taken its place",

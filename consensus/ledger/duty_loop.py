@@ -6,14 +6,15 @@ The ledger rejects a deposed leader's proposals.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 
 import trio
 
 from consensus.layout.duty import MOVED_AFTER_S
 from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, MemberObservation, Plan
 from consensus.ledger.leadership import Term, while_leading
-from consensus.ledger.ledger import MAJORITY_LOST, Ledger
-from consensus.ledger.ledger_entries import Entry, OpenEpoch
+from consensus.ledger.ledger import Ledger, epoch_entry
+from consensus.ledger.ledger_entries import Entry, MarkNewerData
 from consensus.ledger.voters import VoterStep
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
@@ -69,7 +70,7 @@ class DutyLoop:
             plan = duties.plan(
                 trio.current_time(), self._wall_ms(), self._ledger.state, self._observations(), self._group()
             )
-            if await self._execute(plan):
+            if await self._execute(replace(plan, entries=(*self._newer_data(), *plan.entries))):
                 await self._wait(plan.again_at)
             else:
                 await trio.sleep(RETRY_S)
@@ -80,7 +81,13 @@ class DutyLoop:
         The node that ran the recovery may have stopped before it proposed that entry.
         """
         mesh, epoch = self._ledger.state.mesh, self._ledger.status().epoch
-        return (OpenEpoch(epoch, MAJORITY_LOST),) if mesh is not None and mesh.epoch < epoch else ()
+        return (epoch_entry(epoch, self._me),) if mesh is not None and mesh.epoch < epoch else ()
+
+    def _newer_data(self) -> list[Entry]:
+        """Return the entries that record the nodes whose pulls showed that this one was rolled back."""
+        refused, members = self._ledger.host.newer_peers, self._ledger.state.active_members()
+        refused &= {node for node, member in members.items() if not member.has_newer_data}
+        return [MarkNewerData(node) for node in sorted(refused)]
 
     async def _execute(self, plan: Plan) -> bool:
         """Propose a plan's entries and voter change. Return False if any failed, which calls for a new plan.
@@ -100,7 +107,9 @@ class DutyLoop:
         return await (self._hand_over() if plan.hands_over else self._change_voters(plan.step)) and is_done
 
     async def _hand_over(self) -> bool:
-        self._note("ledger.voters", "transferring leadership, because this node is drained or part-time")
+        self._note(
+            "ledger.voters", "transferring leadership, because this node is drained, part-time or not the main node"
+        )
         try:
             await self._ledger.transfer_leadership(deadline=trio.current_time() + PROPOSE_S)
         except FreecloudError as error:
@@ -114,7 +123,9 @@ class DutyLoop:
             return True
         self._note("ledger.voters", step.reason)
         try:
-            await self._ledger.change_membership(step.voters, step.learners, deadline=trio.current_time() + PROPOSE_S)
+            await self._ledger.change_membership(
+                step.voters, step.learners, step.main, deadline=trio.current_time() + PROPOSE_S
+            )
         except FreecloudError as error:
             self._note("duty.refused", str(error))
             return False

@@ -10,6 +10,7 @@ marks it *out* after three seconds. The delay doubles with each failure in five 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from enum import Enum
 from math import inf
 
@@ -28,8 +29,16 @@ from consensus.ledger.ledger_entries import (
     RotateKey,
 )
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.main_node import STEADY_S, choose_main, should_lead
 from consensus.ledger.records import UNTIL_OUT, KeyGeneration, Member, SecretRecord
-from consensus.ledger.voters import VOTER_REPLACED_AFTER_S, Candidate, VoterStep, next_step, should_hand_over
+from consensus.ledger.voters import (
+    VOTER_REPLACED_AFTER_S,
+    Candidate,
+    VoterStep,
+    is_eligible,
+    next_step,
+    should_hand_over,
+)
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
@@ -46,6 +55,9 @@ REAP_HOSTED_AFTER_S = 3600.0
 KEY_KEPT_MS = 24 * 3600 * 1000
 LEARNER_POLL_S = 0.25
 """Polling interval while a learner catches up, because Raft emits no event when it has."""
+
+LEAD_RETRY_S = 60.0
+"""The pause between attempts to transfer leadership to the main node. It refuses while its disk is full."""
 
 POLL_EVERY_S = 30.0
 """Polling interval for expiring old keys and never-seen members, whose limits are minutes or hours."""
@@ -78,6 +90,8 @@ class GroupFacts:
     learners: frozenset[NodeId]
     caught_up: frozenset[NodeId]
     changing: bool  # a change of the configuration is under way
+    main: NodeId | None = None
+    unchecked: NodeId | None = None  # a returning node that cannot be added yet; see `Group.unchecked_peer`
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +101,7 @@ class Plan:
     entries: tuple[Entry, ...]
     step: VoterStep | None
     again_at: float
-    hands_over: bool = False  # the leader is part-time, and is to transfer leadership
+    hands_over: bool = False  # the leader is part-time or not the main node, and is to transfer leadership
 
 
 class KeyMaker:
@@ -121,6 +135,8 @@ class Duties:
         self._downs: dict[NodeId, list[float]] = {}
         self._unseen: dict[NodeId, float] = {}
         self._layout = LayoutDuty(moved_after_s)
+        self._voters_since: tuple[frozenset[NodeId], float] = frozenset(), began
+        self._lead_at = began + STEADY_S
 
     def plan(
         self,
@@ -160,8 +176,44 @@ class Duties:
             return Plan(tuple(entries), None, min(wake_times))
         candidates = self._candidates(now, members, seen, group, wake_times)
         step = next_step(self._me, candidates, group.voters, group.learners)
-        hands_over = step is None and should_hand_over(self._me, candidates, group.voters)
+        step = self._with_main(now, state, step, group, wake_times)
+        hands_over = step is None and (
+            should_hand_over(self._me, candidates, group.voters) or self._yields_to_main(now, state, group, wake_times)
+        )
         return Plan(tuple(entries), step, min(wake_times), hands_over)
+
+    def _with_main(
+        self, now: float, state: LedgerState, step: VoterStep | None, group: GroupFacts, wake_times: list[float]
+    ) -> VoterStep | None:
+        """Give a change of voters its main node, or return a change of the main node if no other change is due."""
+        if self._voters_since[0] != group.voters:
+            self._voters_since = group.voters, now
+        steady_at = self._voters_since[1] + STEADY_S
+        if now < steady_at and len(group.voters) == 2:
+            wake_times.append(steady_at)
+        voters = group.voters if step is None else step.voters
+        holder = self._me if group.voters == {self._me} else group.main
+        is_steady = voters == group.voters and now >= steady_at
+        main = choose_main(state, voters, holder, had_main=group.main is not None, is_steady=is_steady)
+        if step is not None:
+            return replace(step, main=main)
+        if main == group.main:
+            return None
+        if not voters <= {self._me, *group.caught_up}:
+            wake_times.append(now + LEARNER_POLL_S)
+            return None
+        reason = "writes wait for both voters" if main is None else f"main node: {state.members[main].name}"
+        return VoterStep(voters, group.learners, reason, main)
+
+    def _yields_to_main(self, now: float, state: LedgerState, group: GroupFacts, wake_times: list[float]) -> bool:
+        """Decide whether to transfer leadership to the main node now."""
+        if not should_lead(state, group.main, self._me):
+            return False
+        is_due = now >= self._lead_at
+        if is_due:
+            self._lead_at = now + LEAD_RETRY_S
+        wake_times.append(self._lead_at)
+        return is_due
 
     def _seen(self, node: NodeId, observations: Mapping[NodeId, MemberObservation]) -> MemberObservation:
         return (
@@ -307,6 +359,9 @@ class Duties:
                 else 0.0
             )
             alive = one.status in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
+            if alive and node == group.unchecked and is_eligible(member):
+                alive = False
+                wake_times.append(now + LEARNER_POLL_S)
             candidates[node] = Candidate(member, alive, down_for, node in group.caught_up)
             if node in group.voters and 0.0 < down_for < VOTER_REPLACED_AFTER_S:
                 wake_times.append(one.since + VOTER_REPLACED_AFTER_S)

@@ -23,6 +23,7 @@ from consensus.ledger.boot import BootRecord
 from consensus.ledger.clone_checks import CloneGuard, fenced_error, mark_of
 from consensus.ledger.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.main_node import Pair, pair_of
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.recovery import Recovery, Survivor
 from consensus.ledger.watchers import LedgerChanged as LedgerChanged
@@ -34,11 +35,13 @@ from consensus.proposals.proposals import Proposals
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import Busy, NotAllowed, NotLeader, RaftStatus, Refusal
+from consensus.raft.solo import MAIN_NODE_LEVEL
 from consensus.replica.epochs import LEDGER_GROUP, recovered_or_founded
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Fenced, GroupConfig, GroupOutput, GroupStatus, Mode
 from consensus.replica.host import GroupRegistration, Host, HostStatistics
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
+from mesh.levels import GATE
 from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.link.repeats import REPLAYED_S_MAX
 from mesh.names import MeshId, NodeId
@@ -50,6 +53,11 @@ MAJORITY_LOST = "the majority of the voters was lost"
 
 OWN_WRITE_S = 1.0
 """How long a proposer waits for its committed entry to be applied locally; several heartbeats."""
+
+
+def epoch_entry(epoch: int, survivor: NodeId) -> OpenEpoch:
+    """Return the entry that records a recovery from the log of `survivor`."""
+    return OpenEpoch(epoch, MAJORITY_LOST, survivor if GATE.allows(MAIN_NODE_LEVEL) else "")
 
 
 class Ledger:
@@ -198,6 +206,16 @@ class Ledger:
     def configuration(self) -> Configuration:
         return self._group.configuration
 
+    @property
+    def pair(self) -> Pair | None:
+        """The main node and the second one, if this is a mesh of two that has a main node."""
+        return pair_of(self.state, self._group.configuration)
+
+    @property
+    def unchecked_peer(self) -> NodeId | None:
+        """The returning node of two that cannot be added yet; see `Group.unchecked_peer`."""
+        return self._group.unchecked_peer
+
     def age(self) -> float:
         """Return the seconds since this node was last known to be in sync with a leader; inf if never since boot."""
         return self._group.age(trio.current_time())
@@ -315,16 +333,16 @@ class Ledger:
         return await self.propose(entry, deadline=deadline)
 
     async def change_membership(
-        self, voters: frozenset[NodeId], learners: frozenset[NodeId], *, deadline: float
+        self, voters: frozenset[NodeId], learners: frozenset[NodeId], main: NodeId | None = None, *, deadline: float
     ) -> Configuration:
-        """Change the voters and learners, and wait until the change is committed. Only the leader can do this.
+        """Change the voters, learners or main node, and wait until that is committed. Only the leader can do this.
 
         Raises:
             ConflictError: Another change is in progress, or this node is not the leader.
             RefusedError: The change would leave no live quorum, or adds a voter that has not caught up.
             DeadlineError: The change was appended, but not committed in time.
         """
-        result = self._group.change_membership(trio.current_time(), voters, learners)
+        result = self._group.change_membership(trio.current_time(), voters, learners, main)
         self.host.wake()
         if isinstance(result, NotLeader | Busy):
             raise ConflictError("cannot change the voters now", why=result.reason)
@@ -387,7 +405,7 @@ class Ledger:
         while (mesh := self.state.mesh) is None or mesh.epoch < epoch:
             self.catch_up()
             try:
-                opened = await self.propose(OpenEpoch(epoch, MAJORITY_LOST), deadline=deadline)
+                opened = await self.propose(epoch_entry(epoch, best), deadline=deadline)
             except ConflictError:  # the new leader has already recorded the epoch
                 await self.read_barrier(deadline=deadline)
             else:
@@ -403,6 +421,11 @@ class Ledger:
         if self._group.mode is Mode.OBSERVER or self._group.is_leader_indirect or self._group.leader is None:
             self._group.catch_up(trio.current_time())
             self.host.wake()
+
+    def note_epoch(self, epoch: int) -> None:
+        """Record a trusted peer's epoch, so that this node learns of a recovery even if it leads alone."""
+        self._group.note_epoch(epoch)
+        self.host.wake()
 
     async def wait_position(self, epoch: int, index: int, *, deadline: float) -> None:
         """Wait until this node has applied Raft entry `index` of `epoch` (which rises at each forced recovery).

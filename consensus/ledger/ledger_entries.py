@@ -147,6 +147,31 @@ class MarkRelearned:
     node_id: NodeId
 
 
+@LEDGER.message("ledger.mark-leaving", level=31)
+@dataclass(frozen=True, slots=True)
+class MarkLeaving:
+    """Records that the proposer, one of two voters, is stopping, so that the other becomes the only voter."""
+
+    boot_counter: int  # so that a late entry does not affect the next boot
+
+
+@LEDGER.message("ledger.mark-newer-data", level=31)
+@dataclass(frozen=True, slots=True)
+class MarkNewerData:
+    """Records that a member has acknowledged changes which the main node lost in a rollback."""
+
+    node_id: NodeId
+
+
+@LEDGER.message("ledger.set-main-node", level=31)
+@dataclass(frozen=True, slots=True)
+class SetMainNode:
+    """Chooses the main node of a mesh of two, or whether it waits for the other; None leaves a setting unchanged."""
+
+    node_id: NodeId | None = None
+    waits_for_both: bool | None = None
+
+
 @LEDGER.message("ledger.mark-out")
 @dataclass(frozen=True, slots=True)
 class MarkOut:
@@ -196,6 +221,7 @@ class OpenEpoch:
 
     epoch: int
     reason: str
+    survivor: str = added(31, "")  # the node whose log was chosen, which becomes the preferred main node
 
 
 # --- apps -----------------------------------------------------------------------------------------------------
@@ -381,6 +407,9 @@ Entry = (
     | RegisterBoot
     | MarkSeen
     | MarkRelearned
+    | MarkLeaving
+    | MarkNewerData
+    | SetMainNode
     | MarkOut
     | MarkBack
     | RotateKey
@@ -404,7 +433,9 @@ Entry = (
     | ForPart
 )
 
-ABOUT_MEMBERS = frozenset({CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, OpenEpoch})
+ABOUT_MEMBERS = frozenset(
+    {CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, MarkLeaving, OpenEpoch}
+)
 """The entry types that can change which peers a node trusts and stays linked to. Watchers get them without delay."""
 
 

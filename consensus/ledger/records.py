@@ -62,6 +62,8 @@ class Member:
     away_until_ms: int  # 0, `UNTIL_RESTARTED` if `freecloud down` drained it, or `UNTIL_OUT`
     relearn: bool  # it lost its log: its votes do not count, and it must rejoin as a learner
     replaced_by: str = added(30, "")  # of a removed member: the id of the node that has taken its name
+    is_leaving: bool = added(31, False)  # one of two voters that is stopping; its next boot clears this
+    has_newer_data: bool = added(31, False)  # it has stopped with changes that a rolled-back main node lacks
 
     @property
     def is_part_time(self) -> bool:
@@ -252,3 +254,5 @@ class MeshRecord:
     created_ms: int
     unlisted_links_ms: int = added(31, 0)  # when it began to store share links; 0 if no earlier link works
     recovered_ms: int = added(31, 0)  # when its epoch was opened by `freecloud recover`
+    main_node: str = added(31, "")  # the id of the preferred main node of two; "" for the one that joined first
+    waits_for_both: bool = added(31, False)  # two nodes have no main node, so writes wait for both

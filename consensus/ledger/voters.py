@@ -6,7 +6,8 @@ dropping it would not make a quorum easier to reach. A leader that is drained or
 other unwanted voters and then transfers leadership, so that its successor is a node that stays, and removes it.
 
 A voter that is stopped with `freecloud down` keeps its vote if fewer than three voters would remain. Otherwise a mesh
-that is shut down node by node would end with one voter, and could not restart without that machine.
+that is shut down node by node would end with one voter, and could not restart without that machine. Of two
+voters with a main node, one that marks itself as leaving does give up its vote; see `consensus.ledger.main_node`.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class VoterStep:
     voters: frozenset[NodeId]
     learners: frozenset[NodeId]
     reason: str
+    main: NodeId | None = None
 
 
 def voter_count(eligible: int) -> int:
@@ -101,10 +103,12 @@ def should_hand_over(me: NodeId, candidates: Mapping[NodeId, Candidate], voters:
 
 
 def _is_retiring(one: Candidate | None) -> bool:
+    return one is not None and (is_retiring(one.member) or one.member.is_leaving)
+
+
+def is_retiring(member: Member) -> bool:
     """Return whether a member is part-time, or was drained with `freecloud nodes drain`."""
-    if one is None:
-        return False
-    return one.member.is_part_time or (one.member.status is MemberStatus.DRAINING and not is_stopping(one.member))
+    return member.is_part_time or (member.status is MemberStatus.DRAINING and not is_stopping(member))
 
 
 def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> frozenset[NodeId]:
@@ -167,6 +171,7 @@ def is_eligible(member: Member) -> bool:
         and member.may_vote
         and member.seen_alive
         and not member.relearn
+        and not member.is_leaving
     )
 
 
@@ -177,7 +182,7 @@ def is_stopping(member: Member) -> bool:
 
 def may_keep_vote(member: Member) -> bool:
     """Return whether a member that is shutting down may stay a Raft voter if too few voters would remain."""
-    return is_stopping(member) and member.trusted and member.may_vote and not member.relearn
+    return is_stopping(member) and member.is_always_on and not member.relearn and not member.is_leaving
 
 
 def _must_leave(one: Candidate | None) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.log_view import LogView
@@ -37,6 +38,9 @@ Replies are most of an idle leader's work. With the defaults it gets one per fou
 more if one is lost.
 """
 
+ABSENT_AFTER_ELECTIONS = 3
+"""The main node of two continues alone after the other voter has been silent for this many election timeouts."""
+
 
 class Core:
     """The state that all components of one Raft replica share: term, vote, role, log and pending output."""
@@ -52,8 +56,10 @@ class Core:
         log: LogView,
         rng: random.Random,
         now: float,
+        decides_absence: bool = True,
     ) -> None:
         self.config = config
+        self._decides_absence = decides_absence
         self.mark = me
         self.me = me.node_id
         self.group = group
@@ -104,6 +110,11 @@ class Core:
         yet been asked to reply within the shorter one.
         """
         return max(self.election_max_s, self._slower_s if self.now < self._slower_until else 0.0)
+
+    @property
+    def absent_after_s(self) -> float:
+        """How long a main node waits for the other voter, unless `Raft.go_alone` ends the wait."""
+        return ABSENT_AFTER_ELECTIONS * self.election_max_s if self._decides_absence else inf
 
     def set_timeout_factor(self, timeout_factor: float) -> None:
         """Scale the configured election timeouts by `timeout_factor`."""

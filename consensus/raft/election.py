@@ -9,6 +9,9 @@ A follower that acks a read round also promises, for `promise_s`, to support no 
 The leader's read lease depends on this (see `consensus.raft.reads`). A restarted replica waits for the same time,
 because it may have made that promise before the restart.
 
+The main node of two voters campaigns without the other one once that has been silent for `absent_after_s`; see
+`consensus.raft.solo`.
+
 Source: thesis §3.4, §3.6, §9.6; Howard & Abraham, "Raft does not guarantee liveness in the face of network faults"
 (2020), for why pre-vote and CheckQuorum are only correct together.
 """
@@ -17,11 +20,12 @@ from __future__ import annotations
 
 from math import inf
 
-from consensus.raft import quorum
+from consensus.raft import quorum, solo
 from consensus.raft.core import Core
-from consensus.raft.messages import PreVoteReply, PreVoteRequest, VoteReply, VoteRequest
+from consensus.raft.messages import Configuration, PreVoteReply, PreVoteRequest, VoteReply, VoteRequest
 from consensus.raft.outputs import RaftRole
 from consensus.raft.quorum import VoteResult
+from mesh.levels import GATE
 from mesh.names import NodeId
 
 RELUCTANT_TIMEOUTS = 3
@@ -53,6 +57,10 @@ class Election:
         self._round_heard = (0, 0)  # (term, read round)
         self.promised_until = core.now + core.config.promise_s
         """Until this time the replica does not vote or campaign, because the leader may hold a read lease."""
+        self.alone_at = core.now + core.absent_after_s
+        """From this time a main node campaigns without the other voter."""
+        self.is_solo = False
+        """Whether the latest campaign is such a one."""
         self.reset_timer()
 
     def next_deadline(self) -> float:
@@ -71,6 +79,7 @@ class Election:
         self._leader_heard_at = self._core.now
         self._leader_link_closed = False
         self._skipped = 0
+        self.alone_at = self._core.now + self._core.absent_after_s
         self.reset_timer()
 
     def hear_round(self, round_number: int) -> None:
@@ -125,6 +134,10 @@ class Election:
         """Handle an election win: reset the count of campaigns that this replica skipped because its disk was full."""
         self._skipped = 0
 
+    def _electorate(self) -> Configuration:
+        current = self._core.members.current
+        return solo.without_second(current, self._core.me) if self.is_solo else current
+
     def start_pre_vote(self) -> VoteResult:
         """Become a pre-candidate and request pre-votes. This clears the known leader, but keeps the term and vote."""
         core = self._core
@@ -132,22 +145,28 @@ class Election:
         core.leader = None
         self.reset_timer()
         self._votes = {core.me: True}
+        current = core.members.current
+        is_due = solo.is_main(current, core.me) and core.now >= self.alone_at
+        # After a crash, the entry that raised the level may not be known to be committed yet.
+        self.is_solo = (is_due or solo.has_solo_terms(current)) and GATE.allows(solo.MAIN_NODE_LEVEL)
         request = PreVoteRequest(core.term + 1, core.log.last_index, core.log.last_term)
-        for voter in core.members.current.all_voters():
+        for voter in self._electorate().all_voters():
             if voter != core.me:
                 core.send(voter, request)
-        return quorum.vote_result(core.members.current, self._votes)
+        return quorum.vote_result(self._electorate(), self._votes)
 
     def start_vote(self, *, transfer: bool) -> None:
         """Raise the term and request votes. The requests and the self-vote wait until the new term is durable."""
         core = self._core
         core.role = RaftRole.CANDIDATE
         core.leader = None
-        core.enter_term(core.term + 1, core.me)
+        self.is_solo = self.is_solo and not transfer
+        step = core.rng.randint(1, solo.TERM_STEP_MAX) if self.is_solo else 1
+        core.enter_term(core.term + step, core.me)
         self.reset_timer()
         self._votes = {}
         request = VoteRequest(core.log.last_index, core.log.last_term, transfer)
-        for voter in core.members.current.all_voters():
+        for voter in self._electorate().all_voters():
             if voter != core.me:
                 core.send_after_persist(voter, request)
 
@@ -165,7 +184,7 @@ class Election:
 
     def _count(self, voter: NodeId, *, granted: bool) -> VoteResult:
         self._votes.setdefault(voter, granted)
-        return quorum.vote_result(self._core.members.current, self._votes)
+        return quorum.vote_result(self._electorate(), self._votes)
 
     # --- voting -----------------------------------------------------------------------------------------------
 
@@ -176,10 +195,12 @@ class Election:
         leader is active. Otherwise even a rejection is sent, so that a stale candidate learns the current term.
         """
         core = self._core
+        if (request.last_term, request.last_index) > (core.log.last_term, core.log.last_index):
+            self.alone_at = core.now + core.absent_after_s  # the sender may have entries that this log has lost
         if self.ignores_votes():
             return
         granted = (
-            self.may_vote
+            self._may_grant()
             and request.for_term > core.term
             and core.log.is_up_to_date(request.last_index, request.last_term)
         )
@@ -188,11 +209,15 @@ class Election:
             # Delay the early election, so that this candidate can go first. The regular timer keeps running.
             self.early_deadline = core.now + core.rng.uniform(core.heartbeat_s / 2, core.heartbeat_s)
 
+    def _may_grant(self) -> bool:
+        """Check the right to vote. A main node that is alone votes for no other, whose log may be of another branch."""
+        return self.may_vote and self._core.members.current.solo is None
+
     def answer_vote(self, sender: NodeId, request: VoteRequest) -> None:
         """Grant at most one vote per term, to an up-to-date candidate, and send it once durable (thesis §3.6.1)."""
         core = self._core
         granted = (
-            self.may_vote
+            self._may_grant()
             and (request.transfer or not self.has_promised)
             and core.vote in (None, sender)
             and (core.leader is None or core.leader == sender)

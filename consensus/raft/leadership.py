@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from consensus.raft import solo
 from consensus.raft.core import Core
 from consensus.raft.membership import CATCH_UP_ENTRIES_MAX, left_configuration, next_configuration
 from consensus.raft.messages import (
@@ -33,9 +34,13 @@ from mesh.names import NodeId
 
 
 class Leadership:
-    """Leader-only state for one term. Reads and membership changes require its no-op to be committed (thesis §6.4)."""
+    """Leader-only state for one term. Reads and membership changes require its no-op to be committed (thesis §6.4).
 
-    def __init__(self, core: Core, reads: Reads) -> None:
+    Args:
+        is_solo: This replica is a main node that was elected without the other voter, which it removes first.
+    """
+
+    def __init__(self, core: Core, reads: Reads, *, is_solo: bool = False) -> None:
         self._core = core
         self._reads = reads
         self.replication = Replication(core)
@@ -44,6 +49,11 @@ class Leadership:
         self.ready = False
         self.step_down_reason: str | None = None
         self.heartbeat_at = core.now
+        self._waiting: tuple[int, float] | None = (
+            None  # the commit index that stored entries wait behind, and since when
+        )
+        if is_solo:
+            self._append_entry(self._with_solo_term(solo.without_second(core.members.current, core.me)))
         (noop,) = core.append_own(EntryKind.NOOP, [b""])
         self._noop_index = noop.index
         self._count(noop.size_bytes())
@@ -66,12 +76,24 @@ class Leadership:
         if core.now < self.heartbeat_at:
             return
         self.heartbeat_at = core.now + core.heartbeat_s
+        if core.log.commit >= core.log.stable:
+            self._waiting = None
+        elif self._waiting is None or self._waiting[0] != core.log.commit:
+            self._waiting = core.log.commit, core.now
         if not self.replication.has_live_quorum():
             self.step_down_reason = "a quorum did not respond within the election timeout"
         elif is_stalled:
             self.step_down_reason = "the disk has not finished a write for two election timeouts"
         else:
             self.replication.broadcast_heartbeat(self._reads.round, wants_reply=self._reads.is_confirming)
+
+    @property
+    def is_held_up(self) -> bool:
+        """Whether followers answer, but have let stored entries wait for as long as a main node waits for one."""
+        if self._waiting is None:
+            return False
+        commit, since = self._waiting
+        return commit == self._core.log.commit and self._core.now - since >= self._core.absent_after_s
 
     def is_idle(self) -> bool:
         """Return whether the group is idle: all followers are up to date, and no read or transfer is pending."""
@@ -99,7 +121,9 @@ class Leadership:
         self._count(size)
         return entries[0].index, core.term
 
-    def change_membership(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
+    def change_membership(
+        self, voters: frozenset[NodeId], learners: frozenset[NodeId], main: NodeId | None
+    ) -> int | Refusal:
         """Append a configuration change, unless another is in progress or this term has not committed an entry yet."""
         core = self._core
         if not self.ready:
@@ -112,24 +136,35 @@ class Leadership:
             core.members.current,
             voters,
             learners,
+            main=main,
             is_caught_up=self._is_caught_up,
             is_alive=self.replication.is_responsive,
         )
         if isinstance(wanted, str):
             return NotAllowed(core.me, wanted)
+        if voters != core.members.current.voters:
+            wanted = self._with_solo_term(wanted)
         return self._append_configuration(wanted)
 
     def _is_caught_up(self, node_id: NodeId) -> bool:
         return self.replication.is_caught_up(node_id, CATCH_UP_ENTRIES_MAX)
 
-    def _append_configuration(self, configuration: Configuration) -> int:
+    def _with_solo_term(self, configuration: Configuration) -> Configuration:
+        core = self._core
+        return solo.with_solo_term(configuration, core.members.current, core.log.last_index + 1, core.term)
+
+    def _append_entry(self, configuration: Configuration) -> int:
         (entry,) = self._core.append_own(EntryKind.CONFIG, [RAFT.encode(configuration)])
         self._count(entry.size_bytes())
         self.replication.sync_peers()
+        return entry.index
+
+    def _append_configuration(self, configuration: Configuration) -> int:
+        index = self._append_entry(configuration)
         self._reads.check_round()
         # The new quorum may already have every entry, as when the group shrinks to its leader.
         self.check_commit()
-        return entry.index
+        return index
 
     def leave_joint(self) -> bool:
         """Append the final configuration once the joint one is applied, even if another leader began it (thesis §4.3).
@@ -140,7 +175,7 @@ class Leadership:
         core = self._core
         is_due = self.ready and core.members.current.is_joint and core.members.current_index <= core.log.applied
         if is_due:
-            self._append_configuration(left_configuration(core.members.current))
+            self._append_configuration(self._with_solo_term(left_configuration(core.members.current)))
         return is_due
 
     def start_transfer(self) -> NodeId | Refusal:

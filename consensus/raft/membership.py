@@ -103,6 +103,7 @@ def next_configuration(
     voters: frozenset[NodeId],
     learners: frozenset[NodeId],
     *,
+    main: NodeId | None = None,
     is_caught_up: Callable[[NodeId], bool],
     is_alive: Callable[[NodeId], bool],
 ) -> Configuration | str:
@@ -112,6 +113,7 @@ def next_configuration(
         current: The current configuration, committed and not joint.
         voters: The requested voters.
         learners: The requested learners. A replica in neither set is removed.
+        main: The requested main node, if there are two voters.
         is_caught_up: Returns whether a replica is near the end of the leader's log.
         is_alive: Returns whether the leader heard from a replica within an election timeout.
     """
@@ -119,7 +121,10 @@ def next_configuration(
         return "a group needs a voter"
     if voters & learners:
         return "a replica is either a voter or a learner"
-    wanted = Configuration(voters, frozenset(), learners)
+    if main is not None and (main not in voters or len(voters) != 2):
+        return "a main node is one of two voters"
+    solo = current.solo if voters == current.voters else None
+    wanted = Configuration(voters, frozenset(), learners, main, solo=solo)
     if wanted == current:
         return "nothing would change"
     for node_id in sorted(voters - current.voters):
@@ -130,12 +135,12 @@ def next_configuration(
             return f"{node_id} has not caught up yet"
     if not quorum.is_quorum(wanted, [node_id for node_id in sorted(voters) if is_alive(node_id)]):
         return "the voters that remain would have no live quorum"
-    if voters == current.voters:
-        return wanted
-    return Configuration(voters, current.voters, learners)
+    if (voters, main) == (current.voters, current.main) or voters == {current.main}:
+        return wanted  # every quorum stays, or includes the main node as before
+    return Configuration(voters, current.voters, learners, main, current.main)
 
 
 def left_configuration(joint: Configuration) -> Configuration:
     """Return the final configuration that follows a joint one."""
     assert joint.is_joint, "only a joint configuration is left"
-    return Configuration(joint.voters, frozenset(), joint.learners)
+    return Configuration(joint.voters, frozenset(), joint.learners, joint.main)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import Enum
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -66,6 +67,14 @@ class HardState:
     vote: NodeId | None  # whom this replica voted for in this term
 
 
+@dataclass(frozen=True, slots=True)
+class Solo:
+    """The time for which the main node of two has been the only voter; see `consensus.raft.solo`."""
+
+    absent: NodeId
+    terms: tuple[tuple[int, int], ...]  # the first index and the number of each term since then
+
+
 @RAFT.message("raft.configuration")
 @dataclass(frozen=True, slots=True)
 class Configuration:
@@ -74,6 +83,9 @@ class Configuration:
     voters: frozenset[NodeId]
     voters_outgoing: frozenset[NodeId]
     learners: frozenset[NodeId]  # may overlap voters_outgoing: a voter on its way to become a learner
+    main: NodeId | None = added(31, None)  # of exactly two `voters`, the one that may continue alone
+    main_outgoing: NodeId | None = added(31, None)  # the same of `voters_outgoing`
+    solo: Solo | None = added(31, None)
 
     @property
     def is_joint(self) -> bool:

@@ -13,6 +13,7 @@ from enum import Enum
 from math import inf
 
 from consensus.raft.messages import Configuration
+from consensus.raft.solo import without_second
 from mesh.names import NodeId
 
 
@@ -44,6 +45,11 @@ def vote_result(configuration: Configuration, votes: Mapping[NodeId, bool]) -> V
 def is_quorum(configuration: Configuration, nodes: Collection[NodeId]) -> bool:
     """Return whether `nodes` include a majority of the voters (of both halves, if the configuration is joint)."""
     return vote_result(configuration, dict.fromkeys(nodes, True)) is VoteResult.WON
+
+
+def can_continue(configuration: Configuration, nodes: Collection[NodeId]) -> bool:
+    """Return whether `nodes` can work without the other voters: as a quorum, or because one is the main node."""
+    return any(is_quorum(without_second(configuration, node_id), nodes) for node_id in nodes)
 
 
 def _joint_value(configuration: Configuration, value: Callable[[NodeId], float]) -> float:

@@ -65,6 +65,7 @@ class Raft:
         now: The current monotonic time.
         may_vote: False if the log store is new and the cluster state has not re-admitted it; see `allow_votes`.
         limit_hits: Counts how often each limit is hit, by setting name. It may outlive this replica.
+        decides_absence: Whether a main node continues alone after a timeout, or only when `go_alone` is called.
     """
 
     def __init__(
@@ -83,9 +84,20 @@ class Raft:
         base_term: int | None = None,
         may_vote: bool = True,
         limit_hits: Counter[str] | None = None,
+        decides_absence: bool = True,
     ) -> None:
         log = LogView(snapshot, entries, applied, base_term)
-        self._core = Core(config, me, group=group, epoch=epoch, hard_state=hard_state, log=log, rng=rng, now=now)
+        self._core = Core(
+            config,
+            me,
+            group=group,
+            epoch=epoch,
+            hard_state=hard_state,
+            log=log,
+            rng=rng,
+            now=now,
+            decides_absence=decides_absence,
+        )
         if limit_hits is not None:
             self._core.limit_hits = limit_hits
         self._roles = Roles(self._core, may_vote=may_vote)
@@ -149,8 +161,10 @@ class Raft:
             return self._not_leader()
         return self._roles.leadership.propose(payloads)
 
-    def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """Change the group's voters and learners. A new voter must be a learner that has caught up.
+    def change_membership(
+        self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId], main: NodeId | None = None
+    ) -> int | Refusal:
+        """Change the group's voters, learners or main node. A new voter must be a learner that has caught up.
 
         Returns:
             The index of the configuration entry, or a refusal. A joint configuration is left automatically.
@@ -158,7 +172,7 @@ class Raft:
         self._at(now)
         if self._roles.leadership is None:
             return self._not_leader()
-        index = self._roles.leadership.change_membership(voters, learners)
+        index = self._roles.leadership.change_membership(voters, learners, main)
         self._roles.step_down_if_due()
         return index
 
@@ -168,6 +182,12 @@ class Raft:
         if self._roles.leadership is None:
             return self._not_leader()
         return self._roles.leadership.start_transfer()
+
+    def go_alone(self, now: float) -> None:
+        """Make this replica the only voter, if it is the main node of two and may campaign now."""
+        self._at(now)
+        if not self._writes.failed:
+            self._roles.go_alone()
 
     def read_index(self, now: float, token: int) -> None:
         """Ask for a linearizable read; `ReadReady` or `ReadRefused` with this token answers it."""

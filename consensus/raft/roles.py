@@ -9,7 +9,7 @@ Source: thesis figure 3.3, with the pre-candidate of §9.6.
 
 from __future__ import annotations
 
-from consensus.raft import following
+from consensus.raft import following, solo
 from consensus.raft.core import Core
 from consensus.raft.election import Election
 from consensus.raft.fences import Fences
@@ -69,6 +69,8 @@ class Roles:
         if self.leadership is not None:
             self.leadership.tick(is_stalled=self.writes.is_stalled)
             self.step_down_if_due()
+            if self.leadership is not None and self.leadership.is_held_up:
+                self.go_alone()
         elif self.election.next_deadline() <= self._core.now:
             self._campaign()
 
@@ -186,6 +188,17 @@ class Roles:
             and not self.fences.is_foreign(self._core.mark)
         )
 
+    def go_alone(self) -> None:
+        """Campaign now without the other voter, if this replica is the main node of two. A leader begins a new term."""
+        core = self._core
+        if not solo.is_main(core.members.current, core.me) or core.role is RaftRole.CANDIDATE:
+            return
+        if self.leadership is not None:
+            core.emit(SteppedDown(core.term, "the other voter is absent"))
+            self._become_follower(core.term, None)
+        self.election.alone_at = core.now
+        self._campaign()
+
     def _campaign(self) -> None:
         """Handle an election timeout: forget the leader, and start a pre-vote if this replica may campaign."""
         core = self._core
@@ -226,7 +239,7 @@ class Roles:
         core.leader = core.me
         core.emit(BecameLeader(core.term))
         self.election.note_elected()
-        self.leadership = Leadership(core, self.reads)
+        self.leadership = Leadership(core, self.reads, is_solo=self.election.is_solo)
 
     def _become_follower(self, term: int, leader: NodeId | None) -> None:
         core = self._core
@@ -236,6 +249,8 @@ class Roles:
             self.leadership.transfer.end(done=term > core.term)
             self.leadership = None
             self.reads.stop_leading()
+            # A leader steps down when the other voter has been silent for one election timeout already.
+            self.election.alone_at = core.now + core.absent_after_s - core.election_max_s
         if term > core.term:
             core.enter_term(term, None)
         core.role = RaftRole.FOLLOWER

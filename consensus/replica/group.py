@@ -192,10 +192,30 @@ class Group:
     def _raft(self) -> Raft | None:
         return None if self._replica is None else self._replica.raft
 
-    def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """Start a membership change to the given voters and learners; see `Raft.change_membership`."""
+    def change_membership(
+        self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId], main: NodeId | None = None
+    ) -> int | Refusal:
+        """Start a membership change to the given voters, learners and main node; see `Raft.change_membership`."""
         self._core.now = now
-        return self._replica.raft.change_membership(now, voters, learners) if self._replica else self._not_leader()
+        if self._replica is None:
+            return self._not_leader()
+        if self.unchecked_peer in learners:
+            return NotAllowed(self._core.me, f"{self.unchecked_peer} has not shown its log since it returned")
+        return self._replica.raft.change_membership(now, voters, learners, main)
+
+    @property
+    def unchecked_peer(self) -> NodeId | None:
+        """The absent node of two, until its pull in this term has shown that replication would overwrite nothing."""
+        solo = self.configuration.solo
+        if solo is None or self.configuration.includes(solo.absent) or self._core.checked_term == self._core.term_seen:
+            return None
+        return solo.absent
+
+    def go_alone(self, now: float) -> None:
+        """Continue without the other voter, if this node is the main node of two; see `Raft.go_alone`."""
+        self._core.now = now
+        if self._replica is not None:
+            self._replica.raft.go_alone(now)
 
     def transfer(self, now: float) -> NodeId | Refusal:
         """Transfer leadership to the voter best placed to win the election, and return its id."""
@@ -203,9 +223,9 @@ class Group:
         return self._not_leader() if self._replica is None else self._replica.raft.transfer(now)
 
     def step_down(self, now: float, why: str) -> None:
-        """Step down in favour of the voter best placed to win. Called when the event loop has stalled."""
+        """Step down in favour of the voter best placed to win, if any. Called when the event loop has stalled."""
         self._core.now = now
-        if self._replica is not None:
+        if self._replica is not None and self.configuration.all_voters() != (self._core.me,):
             self._replica.raft.step_down(now, why)
 
     @property
@@ -295,7 +315,19 @@ class Group:
     def set_sources(self, now: float, sources: Sequence[NodeId]) -> None:
         """Set the trusted peers from which the committed log can currently be pulled."""
         self._core.now = now
+        configuration = self.configuration
+        if (
+            configuration.solo is not None
+            and configuration.solo.absent == self._core.me
+            and not self.all_sources_failed
+        ):
+            # The main node takes the absent one back only after a pull; see `unchecked_peer`.
+            sources = [node_id for node_id in sources if node_id in configuration.voters] or sources
         self._observer.puller.set_sources(sources, now)
+
+    def note_epoch(self, epoch: int) -> None:
+        """Record a peer's epoch. A leader that is the only voter gets no Raft message that shows a recovery."""
+        self._newest_epoch = max(self._newest_epoch, epoch)
 
     def catch_up(self, now: float) -> None:
         """Request committed entries from a peer immediately, because this node appears to be behind."""
@@ -326,10 +358,10 @@ class Group:
 
     # --- serving peers ------------------------------------------------------------------------------------------
 
-    def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
+    def serve_pull(self, now: float, request: PullRequest, requester: NodeId | None = None) -> PullAnswer:
         """Return committed entries to a pulling peer. Raises RefusedError if its mesh or log history differs."""
         self._core.now = now
-        return self._core.serve_pull(request, leader=self.leader)
+        return self._core.serve_pull(request, requester, leader=self.leader)
 
     def serve_chunk(self, now: float, request: SnapshotChunkRequest) -> PulledChunk:
         """Return a snapshot chunk to a peer that is too far behind to catch up from the log."""

@@ -35,7 +35,7 @@ from consensus.replica.group_effects import (
     Unfinished,
 )
 from consensus.replica.group_log import GroupLog
-from consensus.replica.group_serving import OutgoingSnapshot, check_request, pull_answer
+from consensus.replica.group_serving import OutgoingSnapshot, check_branch, check_request, pull_answer
 from consensus.replica.pull import STALE_S, Pull, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import DamagedError
 from mesh.machine import NO_DEADLINE
@@ -70,6 +70,9 @@ class GroupCore:
 
     They are used whether the node runs Raft or only pulls committed entries. See `Group` for the arguments.
     """
+
+    checked_term = 0
+    """The last term in which this node led alone, and the absent node pulled without a conflict."""
 
     def __init__(
         self,
@@ -436,9 +439,16 @@ class GroupCore:
 
     # --- serving peers ------------------------------------------------------------------------------------------
 
-    def serve_pull(self, request: PullRequest, *, leader: NodeId | None) -> PullAnswer:
+    def serve_pull(self, request: PullRequest, requester: NodeId | None, *, leader: NodeId | None) -> PullAnswer:
         """Return committed entries to a pulling peer; see `Group.serve_pull`."""
         check_request(request, self.mesh_id, self.log.epoch)
+        solo = self.log.mirror.latest_configuration.solo
+        if solo is not None and request.epoch == self.log.epoch:
+            check_branch(
+                request, solo, applied=self.machine.applied, last=self.log.mirror.last if self.is_leader else None
+            )
+            if self.is_leader and requester == solo.absent and request.after_index <= self.machine.applied:
+                self.checked_term = self.term_seen
         is_stuck = self.is_blocked or not self.machine.is_complete
         return pull_answer(
             request,

@@ -180,6 +180,7 @@ class Fenced:
 
     why: str
     is_replaced: bool = False  # a clone of this node is registered instead, so this one must not resync
+    is_newer: bool = False  # it has the only copy of acknowledged changes, so it must not resync either
 
 
 @dataclass(frozen=True, slots=True)

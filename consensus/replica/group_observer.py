@@ -19,7 +19,7 @@ from consensus.raft.messages import (
 from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of, new_epoch, opening_term, recovering_write
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import Fenced
-from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PulledSnapshot, Puller
+from consensus.replica.pull import GAP, NEVER_MS, NEWER, PullAnswer, PulledChunk, PulledSnapshot, Puller
 from mesh.machine import NO_DEADLINE
 
 UNWRITTEN_BYTES_MAX = 512 * 1024
@@ -66,6 +66,8 @@ class Observer:
             return
         if code in (GAP, "fenced.diverged"):
             core.events.append(Fenced("it contains changes that a recovery discarded"))
+        elif code == NEWER:
+            core.events.append(Fenced("the main node was rolled back, and then continued alone", is_newer=True))
         self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:

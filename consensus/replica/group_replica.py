@@ -27,6 +27,7 @@ from consensus.raft.outputs import (
     SteppedDown,
 )
 from consensus.raft.raft import Raft
+from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_core import GroupCore
 from consensus.replica.group_effects import ProposalOutcome
 from consensus.replica.pull import POLL_PEERS_S, STALE_S
@@ -71,6 +72,7 @@ class Replica:
             now=core.now,
             may_vote=self._may_vote(),
             limit_hits=core.limit_hits,
+            decides_absence=core.group == LEDGER_GROUP,
         )
         if not core.machine.is_complete:
             self.raft.set_paused(core.now, is_paused=True)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.log.log_mirror import LogMirror
-from consensus.raft.messages import LogEntry, SnapshotMeta
+from consensus.raft.messages import LogEntry, SnapshotMeta, Solo
+from consensus.raft.solo import is_other_branch
 from consensus.replica.epochs import epoch_number, epoch_of
-from consensus.replica.pull import GAP, NEVER_MS, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
+from consensus.replica.pull import GAP, NEVER_MS, NEWER, PullAnswer, PulledChunk, PullRequest, SnapshotChunkRequest
 from mesh.errors import RefusedError
 from mesh.machine import NO_DEADLINE
 from mesh.names import MeshId, NodeId
@@ -83,6 +84,26 @@ def check_request(request: PullRequest | SnapshotChunkRequest, mesh_id: MeshId, 
         raise RefusedError("the request is for a different mesh", code="pull.foreign")
     if request.epoch > epoch:
         raise RefusedError("this node has not seen the latest recovery yet", code="pull.behind")
+
+
+def check_branch(request: PullRequest, solo: Solo, *, applied: int, last: int | None) -> None:
+    """Refuse a node that has committed entries which the main node lacked when it continued alone.
+
+    Args:
+        applied: The last entry that this node knows to be committed.
+        last: The end of the log if this node is the leader, beyond which nothing can be committed.
+
+    Raises:
+        RefusedError: `NEWER`. The requester must stop and keep its data.
+    """
+    index = request.after_index
+    is_beyond = last is not None and index > last and request.after_term > 0  # term 0 only asks for the position
+    if is_beyond or (index <= applied and is_other_branch(solo, index, request.after_term)):
+        raise RefusedError(
+            "the requesting node has changes that the main node has lost",
+            why=f"entry {index} of term {request.after_term} is not in the main node's log",
+            code=NEWER,
+        )
 
 
 def pull_answer(

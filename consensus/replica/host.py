@@ -113,6 +113,7 @@ class Host:
         self._idle_messages = IdleMessages()
         self._pulls = Pulls(peers, server, group=self._group, wake=self.wake, may_hold=may_repeat)
         self.observer_positions = self._pulls.positions
+        self.newer_peers = self._pulls.newer_peers
         self._nursery: trio.Nursery | None = None
         self._writer = LogWriter(store, self)
         self._saves: list[tuple[GroupRegistration, SaveSnapshot]] = []

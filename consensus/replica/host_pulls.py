@@ -12,6 +12,7 @@ from consensus.replica.group import Group
 from consensus.replica.held_pull import HELD_S, HeldPull, is_idle
 from consensus.replica.pull import (
     ANSWER_S,
+    NEWER,
     POLL_PEERS_S,
     PULL,
     STALE_S,
@@ -22,7 +23,7 @@ from consensus.replica.pull import (
     PullRequest,
     SnapshotChunkRequest,
 )
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
@@ -64,6 +65,8 @@ class Pulls:
         self.served = 0
         self.positions: dict[NodeId, tuple[int, float]] = {}
         """For each node that has pulled the cluster state from this one: its last log index, and when it asked."""
+        self.newer_peers: set[NodeId] = set()
+        """The nodes whose pull was refused because they have newer data, until the cluster state records that."""
         server.register(PULL_LOG, self._serve_pull)
         server.register(PULL_CHUNK, self._serve_chunk)
 
@@ -133,7 +136,12 @@ class Pulls:
         while True:
             if is_current and request.group == LEDGER_GROUP:
                 self.positions[caller.node_id] = request.after_index, trio.current_time()
-            answer = group.serve_pull(trio.current_time(), request)
+            try:
+                answer = group.serve_pull(trio.current_time(), request, caller.node_id)
+            except RefusedError as error:
+                if error.stable_code == NEWER:
+                    self.newer_peers.add(caller.node_id)
+                raise
             has_entries = answer.entries or answer.use_snapshot
             if has_entries or answer.heard_ms_ago > STALE_S * 1000 or trio.current_time() >= until:
                 return answer

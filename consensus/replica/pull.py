@@ -44,6 +44,9 @@ A healthy node two hops from the leader can lag by two long polls.
 GAP = "fenced.gap"
 """Error code: the requester cannot catch up from the log, because a recovery gave up some of the group's data."""
 
+NEWER = "fenced.newer"
+"""Error code: the requester has committed entries that a main node lost in a rollback, before it continued alone."""
+
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.1, 2.0
 SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 

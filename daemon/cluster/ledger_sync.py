@@ -140,6 +140,7 @@ class LedgerSync:
             async for event in links:
                 if isinstance(event, LinkOpened) and self._trust.role_ok(event.node_id, Role.TRUSTED):
                     self.addresses.set_announced(event.node_id, event.hello.addresses)
+                    self._ledger.note_epoch(event.hello.epoch)
 
     async def search_lan(self, config: Config, mesh_id: MeshId, listen: str, known: Iterable[Member]) -> None:
         """Look for missing members by mDNS. `known` lists the last boot's members, for an empty cluster state."""

@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.ledger_entries import MarkLeaving
+from consensus.ledger.main_node import is_staying
 from daemon.base.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
 from mesh.errors import FreecloudError
 from mesh.http.messages import RequestHead
 
 if TYPE_CHECKING:
+    from consensus.groups.service import Groups
     from consensus.ledger.ledger import Ledger
     from gossip.service import Gossip
     from mesh.http.server import HttpServer
@@ -34,6 +37,7 @@ API_DRAIN_S_MIN = 1.0
 
 ANNOUNCE_S = 3.0
 HAND_OVER_S = 2.0
+LEAVE_PAIR_S = 5.0
 RESTART_MS = 60_000
 """The absence that a node announces on SIGTERM. Its apps keep running for this long, so that the daemon can restart."""
 
@@ -80,6 +84,8 @@ class Shutdown:
         self,
         *,
         ledger: Ledger,
+        index_groups: Groups,
+        boot_counter: int,
         gossip: Gossip,
         runner: Runner,
         groups: ControlGroups,
@@ -91,6 +97,8 @@ class Shutdown:
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger
+        self._index_groups = index_groups
+        self._boot_counter = boot_counter
         self._gossip = gossip
         self._runner = runner
         self._groups = groups
@@ -108,6 +116,7 @@ class Shutdown:
     async def run(self, reason: ShutdownReason) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
         if reason is not ShutdownReason.FENCED:
+            await self._leave_pair()
             await self._hand_over_postgres()
         if reason is not ShutdownReason.TEMPORARY:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
@@ -129,6 +138,25 @@ class Shutdown:
         async with trio.open_nursery() as nursery:
             for server in self.servers:
                 nursery.start_soon(server.finish, max(deadline, deadline_in(API_DRAIN_S_MIN)), _follows)
+
+    async def _leave_pair(self) -> None:
+        """Make the other node of two the only voter of every Raft group, so that it need not wait for this one."""
+        ledger, me = self._ledger, self._ledger.node_id
+        pair = ledger.pair
+        if pair is None or pair.is_alone or ledger.leader is None or me not in (pair.main, pair.second):
+            return
+        other = pair.second if pair.main == me else pair.main
+        deadline = deadline_in(LEAVE_PAIR_S)
+        try:
+            await ledger.propose(MarkLeaving(self._boot_counter), deadline=deadline)
+            while self._is_voter() and is_staying(ledger.state.members[other]):
+                await self._index_groups.wait_change(deadline, "the other node did not take over in time")
+        except FreecloudError as error:
+            self._note("leader.not-handed-over", str(error))
+
+    def _is_voter(self) -> bool:
+        groups = [hosted.group.configuration for hosted in self._index_groups.hosted.values()]
+        return any(each.is_voter(self._ledger.node_id) for each in (self._ledger.configuration, *groups))
 
     async def _hand_over(self) -> None:
         if self._ledger.is_leader and len(self._ledger.quorum().voters) > 1:

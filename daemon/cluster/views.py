@@ -98,7 +98,7 @@ def observations_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
     }
 
 
-def group_facts(status: RaftStatus) -> GroupFacts:
+def group_facts(status: RaftStatus, unchecked: NodeId | None = None) -> GroupFacts:
     """Extract from the leader's Raft status the configuration and peer progress that voter selection needs."""
     configuration = status.configuration
     return GroupFacts(
@@ -106,6 +106,8 @@ def group_facts(status: RaftStatus) -> GroupFacts:
         learners=configuration.learners,
         caught_up=frozenset(peer.node_id for peer in status.progress if peer.may_vote),
         changing=bool(configuration.voters_outgoing) or status.configuration_index > status.commit,
+        main=configuration.main,
+        unchecked=unchecked,
     )
 
 

@@ -184,6 +184,8 @@ class AppServices:
     def _make_shutdown(self, mesh: MeshComponents, confinement: Confinement) -> Shutdown:
         return Shutdown(
             ledger=mesh.ledger,
+            index_groups=mesh.groups,
+            boot_counter=mesh.boot_counter,
             gossip=mesh.gossip,
             runner=self._runner,
             groups=confinement.groups,

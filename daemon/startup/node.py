@@ -327,7 +327,7 @@ class Node:
             self.identity.node_id,
             KeyMaker(new_generation, lambda secret: reseal(self._secrets, secret)),
             observations=lambda: self._views.observations(self._ledger.state),
-            group=lambda: group_facts(self._ledger.raft_status()),
+            group=lambda: group_facts(self._ledger.raft_status(), self._ledger.unchecked_peer),
             wait=self._change_signal.reader(),
             wall_ms=wall_ms,
             moved_after_s=self._config.limits.files_repair_after_s,

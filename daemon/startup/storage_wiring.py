@@ -88,7 +88,7 @@ class StorageServices:
         self._gossip = gossip
         self._check_copy = check_copy
         self._free_bytes = free_bytes
-        self._known = (-1, -1, frozenset[NodeId]())  # cache key of `_places`: the state's version and the lost nodes
+        self._known: tuple[object, ...] = ()  # the cache key of `_places`
         self._places = ChunkPlacement(None, ())
         self._redundancy = Redundancy(me, ledger, peers, is_alive=self._is_live)
         self.chunks = LazyChunkStore(home.chunks)
@@ -303,9 +303,10 @@ class StorageServices:
         """Return the mapping of chunks to nodes, according to the local cluster state."""
         state = self._ledger.state
         lost = self._redundancy.lost()
-        known = (state.members_at, state.change_count, lost)
+        may_go_alone = self._ledger.configuration.main == self._me
+        known = (state.members_at, state.change_count, lost, may_go_alone)
         if known != self._known:  # cached, because this is called for every chunk
-            self._places, self._known = ChunkPlacement.of(state, lost), known
+            self._places, self._known = ChunkPlacement.of(state, lost, may_go_alone=may_go_alone), known
         return self._places
 
     def _always_on(self) -> list[NodeId]:

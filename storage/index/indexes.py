@@ -22,7 +22,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
-from consensus.raft.quorum import is_quorum
+from consensus.raft.quorum import can_continue
 from mesh.errors import ConflictError, MissingError, NoQuorumError, UnavailableError, UsageError
 from mesh.names import NodeId
 from storage.index.index_buckets import CACHED_MAX, BucketFacts
@@ -65,7 +65,7 @@ def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
     if not isinstance(log, HostedGroup):
         return log.leader is None
     quorum = log.quorum()
-    return not is_quorum(log.group.configuration, [*quorum.reached]) or (is_late and not quorum.has_leader)
+    return not can_continue(log.group.configuration, [*quorum.reached]) or (is_late and not quorum.has_leader)
 
 
 class Indexes:
@@ -197,12 +197,12 @@ class Indexes:
     def may_have_missed_changes(self, bucket_name: str = "") -> bool:
         """Check whether a copy without a quorum may lack changes: the cluster state, or else a bucket's index.
 
-        A copy lacks none if it has applied its whole log and every quorum includes this node, as with two voters.
+        A copy lacks none if it has applied its whole log and the other voters cannot continue without it.
         """
         hosted = self._groups.hosted.get(slot_of(bucket_name)) if bucket_name else None
         status = self._ledger.status() if hosted is None else hosted.group.status()
         others = [voter for voter in status.configuration.all_voters() if voter != self._ledger.node_id]
-        return status.applied < status.last_index or is_quorum(status.configuration, others)
+        return status.applied < status.last_index or can_continue(status.configuration, others)
 
     def check_revocations(self, bucket_name: str = "") -> None:
         """Raise NoQuorumError if a copy without a quorum may lack a revocation."""
@@ -250,7 +250,7 @@ class Indexes:
         configuration = log.group.configuration if isinstance(log, HostedGroup) else log.configuration
         voters = configuration.all_voters()
         live = [voter for voter in voters if not self._is_down(voter)]
-        return len(live) < len(voters) and not is_quorum(configuration, [*live, *log.quorum().reached])
+        return len(live) < len(voters) and not can_continue(configuration, [*live, *log.quorum().reached])
 
     def _age_of(self, log: Log) -> float:
         """Return a copy's age after its read barrier failed.

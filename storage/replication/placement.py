@@ -120,6 +120,7 @@ class ChunkPlacement:
         has_newcomers: Whether a node that refuses a copy now may take it in a moment.
         gone: Nodes that are not asked for a copy, although the table may name them: lost, removed and part-time.
         part_time: Nodes whose extra copies never count towards a quorum, and are read last (`part_time_in`).
+        may_go_alone: Whether this is the main node of two, which continues alone if the second is silent.
     """
 
     table: Layout | None
@@ -129,15 +130,19 @@ class ChunkPlacement:
     has_newcomers: bool = False
     gone: frozenset[NodeId] = frozenset()
     part_time: frozenset[NodeId] = frozenset()
+    may_go_alone: bool = False
 
     @classmethod
-    def of(cls, state: LedgerState, lost: frozenset[NodeId] = frozenset()) -> ChunkPlacement:
+    def of(
+        cls, state: LedgerState, lost: frozenset[NodeId] = frozenset(), *, may_go_alone: bool = False
+    ) -> ChunkPlacement:
         """Read the placement from the cluster state. `lost` is the result of `lost_in`."""
         nodes, part_time = (
             (handoff_candidates_in(state), untrusted_in(state), reserves_in(state, lost)),
             part_time_in(state),
         )
-        return cls(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state) | part_time, part_time)
+        gone = lost | removed_in(state) | part_time
+        return cls(state.layout.table, *nodes, has_newcomers(state), gone, part_time, may_go_alone)
 
     @property
     def version(self) -> int:

@@ -3,7 +3,7 @@
 A Raft log with two or more voters commits nothing that is on one disk only. It has a single voter for a moment after
 the second node joins, and for as long as the second node is drained. An upload therefore waits briefly for new nodes to
 become voters, and otherwise asks the other nodes whether one of them has applied its entry. `replicator` does the same
-for chunks.
+for chunks. While the main node of two is alone, one copy is enough.
 
 Only always-on nodes count. A part-time node's copy never does, even if the upload came through that node.
 """
@@ -96,8 +96,10 @@ class Redundancy:
         return error
 
     def lost(self) -> frozenset[NodeId]:
-        """Find the members that a recovered mesh continues without. A voter has taken part since the recovery."""
-        state = self._ledger.state
+        """Find the members that a main node or a recovered mesh continues without. A voter is never one of them."""
+        state, pair = self._ledger.state, self._ledger.pair
+        if pair is not None and pair.is_alone and (self._ledger.configuration.solo or not self._is_alive(pair.second)):
+            return frozenset({pair.second})
 
         def is_away(node_id: NodeId) -> bool:
             return node_id not in _voters(self._ledger) and not self._is_alive(node_id)
@@ -142,6 +144,8 @@ class Redundancy:
         if sum(member.is_always_on for member in state.active_members().values()) < WRITE_QUORUM:
             return ""
         if self.copies_needed() < WRITE_QUORUM:
+            if self._ledger.pair is not None:
+                return ""  # the warning about the main node covers all data
             return "only one trusted node is left after the recovery: new files are stored without a second copy"
         table = state.layout.table
         if table is not None and any(len(place.holders) < WRITE_QUORUM for place in table.places):

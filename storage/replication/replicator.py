@@ -71,6 +71,8 @@ LATE_BYTES_MAX = 16 * 1024 * 1024
 RESTORING_MAX = 8
 """Chunks from a remote that are being stored on the nodes in the background. A reader waits for any further one."""
 
+ALONE_POLL_S = 0.25
+
 DISK_THREADS = 12
 """These threads mostly wait for the disk, and concurrent ones share one sync of the journal."""
 
@@ -171,7 +173,7 @@ class ChunkReplicator:
             if quorum.is_outdated and not quorum.is_safe:
                 await self._refresh(deadline)
                 quorum = await self._try_to_replicate(name, ciphertext, deadline)
-            if quorum.is_safe or not quorum.placement.has_newcomers or trio.current_time() >= until:
+            if quorum.is_safe or not quorum.may_succeed_soon or trio.current_time() >= until:
                 break
             await trio.sleep(4 * JOIN_POLL_S)  # each try sends the whole chunk
         if not quorum.is_safe:
@@ -208,12 +210,21 @@ class ChunkReplicator:
                 self._send_copies, StoreChunk(name, ciphertext, placement.version), slots, quorum, deadline
             )
             try:
-                with trio.move_on_at(deadline):
-                    await quorum.decided.wait()
+                await self._wait_decided(quorum, deadline)
             finally:
                 if not quorum.is_safe:
                     quorum.scope.cancel()
         return quorum
+
+    async def _wait_decided(self, quorum: WriteQuorum, deadline: float) -> None:
+        """Wait for the outcome of a write. A main node stops waiting for the second node once it continues alone."""
+        while quorum.placement.may_go_alone and trio.current_time() + ALONE_POLL_S < deadline:
+            await quorum.wait_until(trio.current_time() + ALONE_POLL_S)
+            if quorum.decided.is_set():
+                return
+            if self._placement().gone > quorum.placement.gone:
+                quorum.mark_outdated()
+        await quorum.wait_until(deadline)
 
     async def _send_copies(
         self, chunk: StoreChunk, slots: Sequence[NodeId | None], quorum: WriteQuorum, deadline: float

@@ -33,6 +33,11 @@ class WriteQuorum:
     decided: trio.Event = field(default_factory=trio.Event)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)  # cancels all its transfers
 
+    @property
+    def may_succeed_soon(self) -> bool:
+        """Whether a failed write is worth repeating, because a node is starting or a main node will go on alone."""
+        return self.placement.has_newcomers or (self.placement.may_go_alone and not self.is_any_disk_full)
+
     def end(self, slot: NodeId | None, *, is_stored: bool) -> None:
         self.pending -= 1
         self.stored += is_stored

@@ -128,6 +128,7 @@ class Cluster:
         assert node is not None
         number = int(name[1:])
         joined = member(name, may_vote=number <= self._eligible(), boot=node.agreeing.boot)
+        joined = replace(joined, feature_level=self.world.options.feature_level)
         if not self.world.options.follow_apps:
             return joined
         return replace(joined, zone=ZONES[number % len(ZONES)], labels=LABELS[number % len(LABELS)])
@@ -135,7 +136,7 @@ class Cluster:
     def _eligible(self) -> int:
         """Groups move only where there is a choice: so as many as there can be without the voters becoming more."""
         options = self.world.options
-        if not options.slots or options.is_of_files:
+        if not options.slots or options.is_of_files or options.voters == 2:
             return options.voters
         return max(count for count in range(options.nodes + 1) if voter_count(count) <= options.voters)
 

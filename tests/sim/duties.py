@@ -78,7 +78,7 @@ class LeaderDuties:
             self._busy = True
             self._execute(list(plan.entries))
         elif plan.step is not None:
-            refusal = self._agreeing.group.change_membership(now, plan.step.voters, plan.step.learners)
+            refusal = self._agreeing.group.change_membership(now, plan.step.voters, plan.step.learners, plan.step.main)
             what = "refused" if isinstance(refusal, Refusal) else "voters"
             if isinstance(refusal, Refusal):
                 self._waking.wait(now + RETRY_S)
@@ -114,4 +114,4 @@ class LeaderDuties:
     def _facts(self) -> GroupFacts:
         raft = self._agreeing.group.status().raft
         assert raft is not None, "who leads is a replica"
-        return group_facts(raft)
+        return group_facts(raft, self._agreeing.group.unchecked_peer)

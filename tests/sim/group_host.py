@@ -531,7 +531,7 @@ class Seated(ABC):
             return
         assert isinstance(request, PullRequest)
         try:
-            found = self.group.serve_pull(self.now(), request)
+            found = self.group.serve_pull(self.now(), request, node_id(source))
         except UnavailableError as error:
             answer(error)
             return

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from consensus.groups.directory import FoundGroup, NoteEpoch, for_directory
+from consensus.groups.directory import NoteEpoch, for_directory
 from consensus.groups.liveness import Liveness, Notice
+from consensus.groups.placement import founding_entry
 from consensus.groups.recovery import PROPOSE_S
 from consensus.groups.state import GroupState
 from consensus.ledger.clone_checks import fenced_error
@@ -168,7 +169,12 @@ class Grouping:
                 is_news = hosted.group.admit(now, is_admitted=self._is_named and not hosted.is_outdated)
                 if hosted.is_outdated:
                     hosted.wake_up()
-                if hosted.reconciler.reconcile(now, ledger, self._host.clock.wall_ms()) or is_news:
+                if (
+                    hosted.reconciler.reconcile(
+                        now, ledger, self._ledger.group.configuration, self._host.clock.wall_ms()
+                    )
+                    or is_news
+                ):
                     hosted.perform()
         self._liveness.refresh(now)
 
@@ -204,12 +210,11 @@ class Grouping:
         """The same, founded if there is none, as `Groups.open_or_create`."""
 
         def begin(barrier: Answer) -> None:
-            members, left_s = self._ledger.state.active_members(), deadline - self._ledger.now()
+            left_s = deadline - self._ledger.now()
             if barrier.outcome is not Outcome.DONE or left_s <= 0.0:
                 failed(NOT_SENT)
                 return
-            voters = sorted(self._ledger.group.configuration.voters & members.keys())
-            entry = for_directory(FoundGroup(slot, tuple((node, members[node].boot.store_id) for node in voters)))
+            entry = for_directory(founding_entry(slot, self._ledger.state, self._ledger.group.configuration))
             self._propose(entry, left_s, lambda answer: self._world.later(self._host, 0.0, lambda: go_on(answer)))
 
         def go_on(answer: Answer) -> None:

@@ -112,6 +112,9 @@ class Node:
             self.gossip.receive(message)
             return
         self.gossip.link_used(source)
+        peer = self._world.hosts[source].process if source in self._world.hosts else None
+        if self._world.options.voters == 2 and peer is not None and peer.epoch() > self.epoch():
+            self.agreeing.group.note_epoch(peer.epoch())  # as the greeting on a link does
         self._heard_stranger |= node_id(source) not in self.state.members
         if isinstance(message, Envelope) and message.group == LEDGER_GROUP:
             self.agreeing.receive(message)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, fields, replace
 
 from consensus.groups import SLOTS
 from consensus.ledger.ledger_facts import LEDGER_LIMITS, LedgerLimits
+from consensus.raft.solo import MAIN_NODE_LEVEL
 from tests.sim.network import NetworkOptions
 
 FAULTS = (
@@ -52,6 +53,7 @@ WORKLOADS = (
     "liars",
     "membership",
     "objects",
+    "pairing",
     "partings",
     "pieces",
     "reconfiguration",
@@ -85,7 +87,7 @@ SHARE_OF_THE_RARE = {"clone": 0.8, "disk_full": 0.8, "flapping": 0.7, "lost_disk
 """Those that find their moment less often, or change less when they do."""
 
 WORKLOAD_SHARE = 0.7
-RARER_WORKLOADS = {"inserts": 0.0, "objects": 0.35, "pieces": 0.2, "shards": 0.0, "transfers": 0.25}
+RARER_WORKLOADS = {"inserts": 0.0, "objects": 0.35, "pairing": 0.0, "pieces": 0.2, "shards": 0.0, "transfers": 0.25}
 """What they ask of consensus, the registers ask as well."""
 
 PATIENT_EVERY, PATIENT_FIRST = 16, 7
@@ -102,6 +104,9 @@ TABLES_FROM = 2_000_000
 
 SHARDS_FROM = 3_000_000
 """From this one on the SQL tables are sharded."""
+
+TWO_FROM = 4_000_000
+"""From this one on the mesh has two always-on nodes, one of them the main node, and sometimes a third."""
 
 BESIDE_AMBUSH_SHARE = 0.1
 
@@ -171,6 +176,7 @@ class Options:
     slots: tuple[int, ...] = ()  # of the groups that buckets lie in, by turns; 0: the ledger, where old ones stay
     patient_nodes: tuple[str, ...] = ()  # the nodes with `timing = patient`
     direct_reads: bool = False  # reads of the ledger try one round trip first, as those of SQL do
+    feature_level: int = 3
 
     def text(self) -> str:
         """One line a field, for the head of a printed trace."""
@@ -186,6 +192,8 @@ class Options:
 def draw(seed: int) -> Options:
     """The options of this seed."""
     drawn = _draw(seed)
+    if seed >= TWO_FROM:
+        return of_two(drawn)
     if seed >= SHARDS_FROM:
         return replace(of_tables(drawn), workloads=("inserts", "shards"), clients=2, think_s=0.1)
     if seed >= TABLES_FROM:
@@ -262,6 +270,30 @@ def of_tables(options: Options) -> Options:
         think_s=rng.uniform(0.1, 0.4),
         request_s=rng.uniform(0.5, 2.5),
         is_of_tables=True,
+    )
+
+
+def of_two(options: Options) -> Options:
+    """Few faults at a time, which often last long enough for the main node to continue alone."""
+    rng = random.Random(f"options:{options.seed}:two")
+    timeout_s = options.constants.election_s_max
+    has_files = rng.random() < 0.5
+    return replace(
+        options,
+        nodes=rng.choice((2, 2, 3)),
+        voters=2,
+        feature_level=MAIN_NODE_LEVEL,
+        safety_s=rng.uniform(40.0, 80.0) * timeout_s,
+        safety_steps=2 * SAFETY_STEPS,
+        faults=_subset(options.seed, FAULTS, 0.15, {"crash": 0.6, "partition": 0.8, "majority_lost": 0.4}),
+        network=_milder(options.network),
+        fault_gap_s=rng.uniform(10.0, 30.0) * timeout_s,
+        outage_s=rng.uniform(2.0, 8.0) * timeout_s,
+        workloads=("objects", "pairing", "registers") if has_files else ("pairing", "registers"),
+        slots=tuple(rng.sample(SLOTS, 2)) if has_files else (),
+        clients=2,
+        think_s=rng.uniform(0.3, 1.0),
+        direct_reads=rng.random() < 0.5,
     )
 
 

@@ -16,7 +16,7 @@ from tests.sim.checkers.committed import CommittedLog
 from tests.sim.checkers.gossip_signatures import Said
 from tests.sim.checkers.instances import Instances
 from tests.sim.checkers.one_leader import OneLeader
-from tests.sim.checkers.recovered import HeldLog, check_recovered, common_prefix
+from tests.sim.checkers.recovered import HeldLog, check_recovered, check_was_absent, common_prefix
 from tests.sim.checkers.replica_state import ReplicaState
 from tests.sim.checkers.violation import Violation
 
@@ -29,6 +29,7 @@ class Branch:
     replicas: ReplicaState = field(default_factory=ReplicaState)
     tables: ReplicaState = field(default_factory=ReplicaState)  # of what the SQL tables hold
     results: dict[int, bytes] = field(default_factory=dict)
+    voters: dict[tuple[int, int], frozenset[str]] = field(default_factory=dict)  # as leaders set them; by term, index
 
     def fork(self, kept: int) -> Branch:
         """The history that goes on behind this index."""
@@ -96,6 +97,7 @@ class Oracle:
         old = self.branch(before)
         kept = common_prefix(old.log, held[best])
         check_recovered(old.log, best, kept, held)
+        check_was_absent(old.log, old.voters, best, kept)
         self._from[epoch] = (before, kept)
         return kept
 

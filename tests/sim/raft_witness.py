@@ -33,7 +33,11 @@ class RaftWitness:
             case ConfigurationChanged(index=index, configuration=configuration):
                 groups = (configuration.voters, configuration.voters_outgoing, configuration.learners)
                 told = [" ".join(sorted(self._names[node_id] for node_id in group)) for group in groups]
-                self._note("config", " | ".join(told), index=index)
+                main = "" if configuration.main is None else f" | main {self._names[configuration.main]}"
+                self._note("config", " | ".join(told) + main, index=index)
+                if status.leader is not None and self._life.startswith(f"{self._names[status.leader]}."):
+                    voters = frozenset(self._names[node_id] for node_id in configuration.all_voters())
+                    self._oracle.branch(status.epoch).voters[status.term, index] = voters
             case _:
                 self._note(type(event).__name__.lower()[:12], str(event)[:90])
 

@@ -27,8 +27,10 @@ DRAIN_S = 3.0
 class Mesh:
     """Voters on a calm network, with one index group beside the ledger."""
 
-    def __init__(self, seed: int, size: int, voters: int = 0) -> None:
-        self.cluster = Cluster(replace(options(seed), nodes=size, voters=voters or size, slots=(SLOT,)))
+    def __init__(self, seed: int, size: int, voters: int = 0, level: int = 3) -> None:
+        self.cluster = Cluster(
+            replace(options(seed), nodes=size, voters=voters or size, slots=(SLOT,), feature_level=level)
+        )
         self.cluster.bootstrap(BOOTSTRAP_S)
         self.world = self.cluster.world
         self.names = list(self.world.hosts)
@@ -139,7 +141,7 @@ def test_a_stopping_leader_of_a_group_hands_over_and_stays_a_voter() -> None:
 
 
 @pytest.mark.parametrize("is_drained_first", [False, True])
-def test_one_of_two_goes_on_alone_only_after_a_drain_by_hand(is_drained_first: bool) -> None:
+def test_without_a_main_node_one_of_two_goes_on_alone_only_after_a_drain_by_hand(is_drained_first: bool) -> None:
     mesh = Mesh(0, 2)
     if is_drained_first:
         assert mesh.drain("n2")

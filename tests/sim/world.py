@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import Protocol
 
+from consensus.replica.pull import NEWER
 from mesh.errors import DamagedError, DiskError, FencedError, FreecloudError, MissingError
 from tests.sim.checkers.violation import Violation
 from tests.sim.clock import Agenda, NodeClock
@@ -368,6 +369,8 @@ class World:
         if isinstance(error, FencedError) and error.stable_code == "fenced.clone":
             if self._retire(host):
                 return
+        elif isinstance(error, FencedError) and error.stable_code == NEWER:
+            return  # it keeps its data, and waits for its owner
         elif isinstance(error, DamagedError) and error.stable_code == PART_DAMAGED:
             pass  # its file is gone, and is fetched anew
         elif isinstance(error, DamagedError | FencedError):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consensus.groups.placement import desired_voters
-from consensus.raft.quorum import is_quorum
+from consensus.raft.quorum import can_continue
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.cluster.member_status import live_members
@@ -45,7 +45,7 @@ def status_warnings(services: Services) -> Iterator[str]:
     """Warn of index groups that lack a quorum although the cluster state has one, or are still being fetched."""
     hosted = sorted(services.groups.hosted.items())
     live = list(live_members(services)) if hosted else []
-    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, live)]
+    lost = [str(slot) for slot, each in hosted if not can_continue(each.group.configuration, live)]
     if lost and services.ledger.leader is not None:
         yield (
             f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "

@@ -50,3 +50,16 @@ def check_recovered(agreed: CommittedLog, best: str, kept: int, held: Mapping[st
             raise Violation(
                 "recovered", f"{name} holds what was agreed on up to {reach}, and {best} goes on from {kept}"
             )
+
+
+def check_was_absent(
+    agreed: CommittedLog, voters: Mapping[tuple[int, int], frozenset[str]], best: str, kept: int
+) -> None:
+    """Raise `Violation` if a takeover by one of two nodes loses a write that was acknowledged while both voted."""
+    for index in range(kept + 1, agreed.last + 1):
+        entry = agreed.entries.get(index)
+        if entry is None or entry.kind != "normal":
+            continue
+        earlier = [(term, at) for term, at in voters if term <= entry.term and at <= index]
+        if earlier and best in (in_force := voters[max(earlier)]) and len(in_force) == 2:
+            raise Violation("recovered", f"{best} lacks entry {index}, which was committed while it was one of two")

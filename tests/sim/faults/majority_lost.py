@@ -5,7 +5,7 @@ note the next epoch and the best one open it, begins anew if that is lost as wel
 when all survivors live in it. Some of them come back with their old homes after all.
 
 Groups beside the ledger that are lost go on first, each from its own best survivor. Where one has other voters than
-the ledger, it may be its majority alone that is destroyed.
+the ledger, it may be its majority alone that is destroyed. Of two nodes, the main node is destroyed.
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ import random
 from dataclasses import dataclass
 
 from consensus.ledger.ledger_entries import OpenEpoch
+from consensus.ledger.main_node import pair_of
 from tests.sim.client import Answer
 from tests.sim.core_choice import bears
 from tests.sim.faults.chance import outage
+from tests.sim.identities import node_id
 from tests.sim.node import Node
 from tests.sim.platter import Platter
 from tests.sim.recovering import Openings, knows_epochs
@@ -45,11 +47,12 @@ def strike(world: World, rng: random.Random) -> str | None:
     if world.operators or world.copies or len(configurations) != 1:
         return None
     voters = sorted(next(iter(configurations)))
-    if len(voters) < VOTERS_MIN or any(host.faults.lying for host in world.hosts.values()):
+    main = _main_node(world)
+    if (len(voters) < VOTERS_MIN and not main) or any(host.faults.lying for host in world.hosts.values()):
         return None
-    victims = tuple(rng.sample(voters, len(voters) // 2 + 1))
+    victims = main or tuple(rng.sample(voters, len(voters) // 2 + 1))
     given_up = max(host.epoch for host in world.hosts.values())
-    if spared := _majority_of_a_group(world, rng):
+    if not main and (spared := _majority_of_a_group(world, rng)):
         victims, given_up = spared, 0
     if not set(world.hosts) - set(victims) - world.suspects:
         return None  # where nobody is left who remembers the mesh, there is nothing to recover
@@ -62,6 +65,17 @@ def strike(world: World, rng: random.Random) -> str | None:
     recovery = Recovery(world, rng, victims, returning, given_up, Openings(world))
     world.agenda.after(outage(world, rng), _look, recovery)
     return f"{' '.join(victims)}; old homes of {' '.join(sorted(returning)) or 'none'} are found again"
+
+
+def _main_node(world: World) -> tuple[str, ...]:
+    """The node whose loss ends a mesh of two, if it runs; () in another mesh."""
+    newest = max(host.epoch for host in world.hosts.values())
+    for host in world.alive():
+        assert isinstance(host.process, Node)
+        pair = pair_of(host.process.state, host.process.agreeing.group.configuration)
+        if pair is not None and pair.main == node_id(host.name) and host.epoch == newest:
+            return (host.name,)
+    return ()
 
 
 def _majority_of_a_group(world: World, rng: random.Random) -> tuple[str, ...]:

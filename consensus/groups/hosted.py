@@ -18,6 +18,7 @@ from consensus.ledger.ledger import OWN_WRITE_S, RETRY_S, Ledger
 from consensus.ledger.ledger_entries import Entry
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
+from consensus.proposals.quorum_loss import REFUSAL_PAUSE_S, QuorumLoss
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.replica.group_effects import Fenced, GroupOutput, Mode, ProposalOutcome
 from consensus.replica.host import GroupRegistration
@@ -73,6 +74,7 @@ class HostedGroup:
         self.transfers = StateTransfers(
             parts, calls, calls, sources=self._reachable_peers, epoch=lambda: group.epoch, complete=self._resume
         )
+        self._loss = QuorumLoss(group, self.quorum, ledger.has_lost_quorum)
         self._proposals = Proposals(
             self._me,
             group,
@@ -84,6 +86,7 @@ class HostedGroup:
             sources=self._voters,
             wake=self.wake_host,
             waiting_max=waiting_max,
+            loss=self._loss,
         )
         self._reads = ReadIndexes(group, calls, calls, sources=self._voters, wake=self.wake_host)
         callbacks = self._take_output, self._complete_proposals, self._reads.publish_lease
@@ -123,6 +126,10 @@ class HostedGroup:
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < UNRESPONSIVE_S)
         return Quorum(voters, reached, self.group.leader is not None, self.group.is_leader_indirect)
 
+    def has_lost_quorum(self) -> bool:
+        """Check whether this node has stopped waiting for the group's leader; see `Ledger.has_lost_quorum`."""
+        return self._loss.is_lost()
+
     def _quorum_text(self) -> str:
         return self.quorum().text(self._ledger.state.members)
 
@@ -130,11 +137,17 @@ class HostedGroup:
         """Return whether this node holds the leader lease, so that local reads need no read barrier."""
         return self.state.is_in_sync and not self.is_outdated and self._reads.is_leased()
 
-    async def read_barrier(self, *, deadline: float) -> int:
-        """Wait until the local state includes all completed writes, and return its index; see `Ledger.read_barrier`."""
+    async def read_barrier(self, *, deadline: float, is_recovering: bool = False) -> int:
+        """Wait until the local state includes all completed writes, and return its index; see `Ledger.read_barrier`.
+
+        With `is_recovering`, it keeps trying until the deadline although the quorum seems to be lost.
+        """
         with trio.move_on_at(deadline):
             while True:
                 self.wake_up()
+                if not is_recovering and self._loss.is_lost():
+                    await trio.sleep(REFUSAL_PAUSE_S)
+                    break
                 if (index := await self._reads.read_index(deadline)) is not None:
                     await self._catch_up(index)
                     return self.state.applied
@@ -205,6 +218,8 @@ class HostedGroup:
             self._progress.set()
             self._progress = None
         if seen != self._seen:
+            if group.leader is not None or group.is_asleep:
+                self._loss.restart()
             has_other_role, self._seen = self._seen[:1] != (role,), seen
             if has_other_role:
                 self.note_members()

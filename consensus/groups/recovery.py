@@ -156,7 +156,7 @@ class GroupRecovery:
 
         async def probe(hosted: HostedGroup) -> None:
             with suppress(FreecloudError):
-                await hosted.read_barrier(deadline=until)
+                await hosted.read_barrier(deadline=until, is_recovering=True)
                 alive.add(hosted.number)  # it has a quorum, even if this node cannot reach all of it
 
         async with trio.open_nursery() as nursery:
@@ -203,7 +203,7 @@ class GroupRecovery:
         """
         for hosted in await self._groups.open_all(deadline=deadline):
             if hosted.number in numbers:
-                await hosted.read_barrier(deadline=deadline)
+                await hosted.read_barrier(deadline=deadline, is_recovering=True)
         await self.record_epochs(deadline=deadline)
 
     async def _serve_positions(self, caller: Caller, request: GroupPositionsRequest) -> GroupPositions:

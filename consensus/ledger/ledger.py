@@ -32,6 +32,7 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
+from consensus.proposals.quorum_loss import REFUSAL_PAUSE_S, QuorumLoss
 from consensus.proposals.read_indexes import ReadIndexes
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import Busy, NotAllowed, NotLeader, RaftStatus, Refusal
@@ -140,6 +141,7 @@ class Ledger:
 
     def _make_requests(self, server: RpcServer, rng: random.Random, wall_ms: Callable[[], int], waiting: int) -> None:
         me, group, peers, wake = self._me, self._group, self._peers, self.host.wake
+        self._loss = QuorumLoss(group, self.quorum)
         self.proposals = Proposals(
             me,
             group,
@@ -151,6 +153,7 @@ class Ledger:
             sources=self._sources,
             wake=wake,
             waiting_max=waiting,
+            loss=self._loss,
         )
         self.read_indexes = ReadIndexes(group, peers, server, sources=self._sources, wake=wake)
         self._recovery = Recovery(
@@ -240,6 +243,10 @@ class Ledger:
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < UNRESPONSIVE_S)
         return Quorum(voters, reached, self._group.leader is not None, self._group.is_leader_indirect)
 
+    def has_lost_quorum(self) -> bool:
+        """Check whether this node has stopped waiting for a leader. Proposals and read barriers then fail at once."""
+        return self._loss.is_lost()
+
     def _quorum_text(self) -> str:
         return self.quorum().text(self.state.members)
 
@@ -268,7 +275,7 @@ class Ledger:
         """
         began = trio.current_time()
         with trio.move_on_at(deadline):
-            while True:
+            while not self._loss.is_lost():
                 index = await self.read_indexes.read_index(deadline)
                 if index is not None:
                     await self.wait_index(index, deadline=deadline)
@@ -277,6 +284,7 @@ class Ledger:
                     self._confirmed_at = max(self._confirmed_at, began)
                     return self.state.applied
                 await self._pause(deadline)
+            await trio.sleep(REFUSAL_PAUSE_S)
         raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)
 
     def try_read_barrier(self, on_done: Callable[[bool], None]) -> None:
@@ -402,6 +410,7 @@ class Ledger:
             ConflictError: `number` is not the next epoch.
         """
         best, epoch = await self._recovery.open_epoch(number, deadline=deadline)
+        self._loss.restart()
         while (mesh := self.state.mesh) is None or mesh.epoch < epoch:
             self.catch_up()
             try:
@@ -506,6 +515,7 @@ class Ledger:
         if (mesh := self.state.mesh) is not None:
             self._group.set_mesh(mesh.mesh_id)
         self._watchers.notify(LedgerChanged(self.state.applied))
+        self._loss.note_leader()
         self.proposals.note_change()
         self.host.refresh_sources()
 

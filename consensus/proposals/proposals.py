@@ -24,7 +24,8 @@ from consensus.proposals.messages import (
     outcome_answer,
     proposal_of,
 )
-from consensus.proposals.proposer import MARGIN_S, Attempt, Outcome, Proposer, ProposerOutput
+from consensus.proposals.proposer import MARGIN_S, Attempt, Expired, Outcome, Proposer, ProposerOutput
+from consensus.proposals.quorum_loss import REASON, REFUSAL_PAUSE_S, QuorumLoss
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Mode, ProposalOutcome
 from consensus.replica.transport import RpcCaller, RpcRegistry
@@ -58,6 +59,8 @@ PROPOSE = Method(
 RELAY = Method(
     "ledger.relay", RelayedRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
+
+CHECK_QUORUM_EVERY_S = 0.1
 
 OnAnswers = Callable[[Sequence[Answer]], None]
 
@@ -104,6 +107,7 @@ class Proposals:
         cache_decoded: `LedgerState.cache_decoded`, which receives the proposals already decoded here.
         sources: Returns the nodes to use as relays, and for a non-replica to try while it knows no leader.
         wake: Makes the host process the group's output.
+        loss: Says when proposals no longer wait for a leader.
     """
 
     def __init__(
@@ -119,6 +123,7 @@ class Proposals:
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
         waiting_max: int,
+        loss: QuorumLoss,
     ) -> None:
         self._me = me
         self._group = group
@@ -127,6 +132,8 @@ class Proposals:
         self._cache_decoded = cache_decoded
         self._sources = sources
         self._wake = wake
+        self._loss = loss
+        self._is_checking_quorum = False
         self._now = reader()
         self._proposer = Proposer(rng, waiting_max=waiting_max)
         self._relays = RelaySelector(group, sources=sources, is_alive=lambda to: peers.silent_s(to) < UNRESPONSIVE_S)
@@ -156,12 +163,16 @@ class Proposals:
             ExhaustedError: Too many proposals are pending on this node.
             UsageError: The entry cannot be encoded and decoded again.
         """
+        if self._loss.is_lost():
+            await trio.sleep(REFUSAL_PAUSE_S)
+            return Expired(None, REASON)
         token = next(self._tokens)
         waiting = OneShotFuture[Outcome]()
         was_alone, self._is_alone = self._is_alone, not self._finished
         self._finished[token] = waiting.set_result
         try:
             self._proposer.submit(trio.current_time(), token, entry, deadline)
+            self._check_quorum_soon()
             if was_alone and self._is_alone:  # send now: no other request is likely to share the batch
                 with self._peers.batch:
                     self._driver.flush()
@@ -173,6 +184,9 @@ class Proposals:
 
     def propose_soon(self, entry: Entry, *, deadline: float, on_done: Callable[[Outcome], None]) -> None:
         """Propose an entry without waiting. `on_done` is called with the outcome, possibly before this returns."""
+        if self._loss.is_lost():
+            on_done(Expired(None, REASON))
+            return
         token = next(self._tokens)
 
         def finish(outcome: Outcome) -> None:
@@ -182,6 +196,7 @@ class Proposals:
         with self._peers.batch:
             self._proposer.submit(self._now(), token, entry, deadline)
             self._finished[token] = finish
+            self._check_quorum_soon()
             self._driver.flush()
 
     def statistics(self) -> ProposalStatistics:
@@ -200,6 +215,21 @@ class Proposals:
         # A replica learns of a new leader through Raft. An observer has to ask other nodes.
         self._proposer.set_candidates(now, () if self._group.mode is Mode.REPLICA else self._sources())
         self._driver.wake()
+        self._check_quorum_soon()
+
+    def _check_quorum_soon(self) -> None:
+        if self._finished and self._group.leader is None and not self._is_checking_quorum and self._nursery is not None:
+            self._is_checking_quorum = True
+            self._nursery.start_soon(self._give_up_without_quorum)
+
+    async def _give_up_without_quorum(self) -> None:
+        """End the proposals that wait for a leader before their deadlines, once the quorum is known to be lost."""
+        while self._finished and self._group.leader is None:
+            if self._loss.is_lost():
+                self._proposer.give_up()
+                self._driver.wake()
+            await trio.sleep(CHECK_QUORUM_EVERY_S)
+        self._is_checking_quorum = False
 
     def _perform(self, output: ProposerOutput) -> None:
         assert self._nursery is not None

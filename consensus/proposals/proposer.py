@@ -210,6 +210,12 @@ class Proposer:
                 self._retry_later(now, job)
         self._pump(now)
 
+    def give_up(self) -> None:
+        """End all requests as if their deadlines had passed, because the quorum is lost."""
+        self._leader = None
+        for job in [*self._waiting, *self._jobs]:
+            self._expire(job)
+
     # --- outputs ----------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:

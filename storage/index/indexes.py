@@ -235,7 +235,7 @@ class Indexes:
             try:
                 await log.read_barrier(deadline=min(last, trio.current_time() + FRESH_S))
             except UnavailableError:
-                is_late = trio.current_time() >= last
+                is_late = trio.current_time() >= last or log.has_lost_quorum()
                 if allow_stale and _has_no_quorum(log, is_late=is_late):
                     return self._age_of(log)
                 if is_late:

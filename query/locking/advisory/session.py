@@ -302,6 +302,7 @@ class SessionLocks:
             if trio.current_time() >= deadline:
                 hint = "check that a majority of the voters is up, then retry"
                 raise UnavailableError("could not reach the node that manages locks", hint=hint)
+            await runner.wait(partial(see_newest, self._tools.access))  # raises without a quorum
             await runner.wait(partial(trio.sleep, RETRY_S))
 
 

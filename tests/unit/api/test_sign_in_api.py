@@ -40,8 +40,8 @@ class LedgerDouble:
     async def wait_index(self, index, *, deadline):
         assert index == 1
 
-    def quorum(self):
-        return SimpleNamespace(has_leader=True)
+    def has_lost_quorum(self):
+        return False
 
     def age(self):
         return 0.0

@@ -43,6 +43,9 @@ class TwoVoters(LocalLedger):
         self.script.say(Admit("t", member(2), ()))
         self.configuration = Configuration(frozenset(self.state.members), frozenset(), frozenset())
 
+    def has_lost_quorum(self) -> bool:
+        return False
+
     def quorum(self) -> Any:
         voters = tuple(self.state.members)
         return SimpleNamespace(has_leader=True, reached=voters, voters=voters, needed=2)

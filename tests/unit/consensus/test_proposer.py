@@ -332,3 +332,18 @@ def test_decided_means_applied_once_and_expired_means_never(seed: int) -> None:
             assert count == 1
         elif isinstance(outcome, Expired):
             assert count == 0
+
+
+def test_giving_up_ends_a_sent_request_as_unknown_and_an_unsent_one_as_expired() -> None:
+    desk = Desk()
+    desk.submit(1)
+    desk.proposer.set_leader(desk.now, None)
+    desk.submit(2)
+    desk.proposer.give_up()
+    desk.look()
+    assert isinstance(desk.finished[1], Unknown)
+    assert desk.finished[2] == Expired(None, "no leader is known")
+    desk.attempts.clear()
+    desk.proposer.set_leader(desk.now, B)
+    desk.submit(3)
+    assert LEDGER.decode(desk.take().request.entry) == RevokeApiToken("3")

@@ -66,6 +66,9 @@ class FakeLedger:
             raise self.fails
         return committed(Decided(self.applied, result), lambda: "")
 
+    def has_lost_quorum(self) -> bool:
+        return False
+
     def quorum(self) -> Any:
         return SimpleNamespace(has_leader=True, reached=(), needed=1)
 

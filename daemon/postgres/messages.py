@@ -23,6 +23,19 @@ class GetReport:
 GET_REPORT = Method("postgres.get-report", GetReport, Report, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
+@MESSAGES.message("postgres.stall", level=31)
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """Says whether the primary has stopped accepting writes, because no replica acknowledges them."""
+
+    reason: str = ""  # empty while it accepts them
+    backends: tuple[int, ...] = ()  # the pids of the sessions whose commits wait
+
+
+AWAIT_STALL = Method("postgres.await-stall", Stall, Stall, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+"""Is answered when the primary's state differs from the one in the request, or else after some seconds."""
+
+
 @MESSAGES.message("postgres.inspect")
 @dataclass(frozen=True, slots=True)
 class Inspect:

@@ -7,6 +7,7 @@ from math import inf
 
 import trio
 
+from daemon.base.changes import ChangeSignal
 from daemon.base.clock import deadline_in
 from daemon.postgres.barrier import OpenSession
 from daemon.postgres.sessions import Session, connect_port
@@ -28,7 +29,10 @@ SELECT pg_is_in_recovery(),
     (SELECT status = 'streaming' AND now() - last_msg_receipt_time < current_setting('wal_receiver_timeout')::interval
         FROM pg_stat_wal_receiver),
     count(*) FILTER (WHERE backend_type = 'client backend' AND usename <> current_user),
-    bool_or(wait_event IN ('WalWrite', 'WalSync', 'WalInitWrite', 'WalInitSync'))
+    bool_or(wait_event IN ('WalWrite', 'WalSync', 'WalInitWrite', 'WalInitSync')),
+    current_setting('synchronous_standby_names') <> '',
+    bool_or(wait_event = 'SyncRep'),
+    (SELECT max(flush_lsn) - '0/0' FROM pg_stat_replication WHERE sync_state <> 'async')
 FROM pg_stat_activity
 """
 """A WAL receiver that hangs, as on a failing disk, goes on saying that it streams. A working one pings its sender."""
@@ -48,6 +52,10 @@ class Probe:
         self.latest = Report(member_id, State.STARTING)
         self.answered = trio.Event()
         """Is set by the first answer."""
+        self.sampled = ChangeSignal()
+        self.unacknowledged_s = 0.0
+        """The time for which this primary has had no replica, or its commits have waited for one that gets no WAL."""
+        self._acknowledged, self._sampled_at = 0, trio.current_time()
 
     def hurry(self) -> None:
         """Ask again now."""
@@ -74,15 +82,29 @@ class Probe:
                 await stream.receive_some(1)
             self.latest = await self._ask(session)
             self.answered.set()
+            self.sampled.notify()
             limit.deadline = inf
             is_settled = self.latest.is_primary or self.latest.is_streaming
             with trio.move_on_after(PROBE_EVERY_S if is_settled else UNSETTLED_EVERY_S) as self._pause:
                 await trio.sleep_forever()
             limit.deadline = deadline_in(PROBE_S * self._patience)
 
+    def _note_replicas(self, needs_replica: bool, is_waiting: bool, acknowledged: str | None, position: int) -> None:
+        now, before = trio.current_time(), self._acknowledged
+        self._acknowledged = max(before, int(acknowledged or 0))
+        is_stuck = acknowledged is None or (is_waiting and before == self._acknowledged < position)
+        if needs_replica and is_stuck:
+            # A longer gap was a pause of this machine, after which the replicas need time to reconnect.
+            self.unacknowledged_s += min(now - self._sampled_at, 2 * PROBE_EVERY_S)
+        else:
+            self.unacknowledged_s = 0.0
+        self._sampled_at = now
+
     async def _ask(self, session: Session) -> Report:
-        ((in_recovery, flushed, replayed, streams, connections, is_writing),) = await session.rows(PROBE)
+        (row,) = await session.rows(PROBE)
+        in_recovery, flushed, replayed, streams, connections, is_writing, has_replicas, is_waiting, acknowledged = row
         position, now = int(flushed or 0), trio.current_time()
+        self._note_replicas(in_recovery == "f" and has_replicas == "t", is_waiting == "t", acknowledged, position)
         if in_recovery == "t" or is_writing != "t" or position != self.latest.position:
             self._moved_at = now
         hangs = now - self._moved_at >= DISK_HANGS_S * self._patience

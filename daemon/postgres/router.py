@@ -21,13 +21,15 @@ import trio
 from consensus.ledger.features.postgres_records import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
-from daemon.postgres.messages import SESSION_TUNNEL, SIDE_LINK_TUNNEL
+from daemon.postgres.messages import AWAIT_STALL, SESSION_TUNNEL, SIDE_LINK_TUNNEL, Stall
 from daemon.postgres.running_member import RunningMember
 from daemon.postgres.sessions import Session, connect_port, superuser_session
+from daemon.postgres.stalls import NO_REPLICA
 from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass
-from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
+from mesh.errors import ExhaustedError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.http.reactor import Reactor, ReactorStream, open_reactor
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, RpcServer
@@ -35,11 +37,16 @@ from mesh.rpc.tunnel import Tunnel
 from query.attached.commit_watch import CommitWatch
 from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, SESSIONS_MAX, WAIT_S, Gate
 from query.attached.primary_link import SESSION_KIND
+from query.attached.stalls import parse_stall, stall_words
 from scheduler.postgres.model import MESSAGES
 from scheduler.volumes.tools.workers import background
 
 TRY_S, TRY_AGAIN_S = 3.0, 0.1
+SILENT_TRY_S = 1.0
+"""Replaces `TRY_S` for a silent node while there is no leader, so that a lost quorum is noticed in time."""
+
 REQUEST_S = 5.0
+AWAIT_STALL_S, STALL_AGAIN_S = 20.0, 1.0
 BACKLOG = 1024
 
 TUNNELS_MAX = SESSIONS_MAX
@@ -50,6 +57,10 @@ UNAVAILABLE = "postgres.unavailable"
 
 class PrimaryChanged(UnavailableError):
     """Another member became the primary during a session."""
+
+
+class NoPrimarySoon(UnavailableError):
+    """No primary admits the connection, and none will before a node returns."""
 
 
 @MESSAGES.message("postgres.open-session")
@@ -98,14 +109,51 @@ class Router:
 
         Raises:
             UnavailableError: No primary admitted the connection in time, or another member became the primary.
+            OutcomeUnknown: The session's commit waits, and no replica acknowledges it.
         """
         primary, tunnel = await self._open(database, WAIT_S, direct=False)
         assert not isinstance(tunnel, RunningMember), "only a direct connection gives the process"
         with self._while_primary(primary), self._counted(primary.node):
             async with superuser_session(tunnel, self._context.password(), database) as session:
-                yield session
+                async with self._ended_by_stall(session):
+                    yield session
                 return
         raise PrimaryChanged("the PostgreSQL primary changed", hint="try again", code=UNAVAILABLE)
+
+    @asynccontextmanager
+    async def _ended_by_stall(self, session: Session) -> AsyncIterator[None]:
+        stall = Stall()
+
+        async def watch() -> None:
+            nonlocal stall
+            while session.client.process not in stall.backends:
+                await trio.sleep(STALL_AGAIN_S)
+                with suppress(FreecloudError):  # the session notices by itself if the primary is gone
+                    stall = await self._await_stall(stall)
+            scope.cancel()
+
+        with trio.CancelScope() as scope:
+            async with background(watch):
+                yield
+                return
+        raise OutcomeUnknown("the outcome of the change in PostgreSQL is unknown", why=stall.reason, hint=STATUS_HINT)
+
+    async def await_own_stall(self, known: Stall) -> Stall:
+        """Return the state of the primary on this node when it differs from `known`, or after `AWAIT_STALL_S`."""
+        stalls = self._own_primary().stalls
+        with trio.move_on_after(AWAIT_STALL_S):
+            await stalls.wait_for_change(known)
+        return stalls.current
+
+    async def _await_stall(self, known: Stall) -> Stall:
+        primary, peers = self._context.require_server().primary, self._context.core.peers
+        stall = Stall()  # that of the next primary
+        with self._while_primary(primary):
+            if primary.node == self._context.me:
+                stall = await self.await_own_stall(known)
+            else:
+                stall = await peers.call(primary.node, AWAIT_STALL, known, deadline=deadline_in(AWAIT_STALL_S + TRY_S))
+        return stall
 
     def local_primary(self, database: str = "postgres") -> RunningMember:
         """Return the primary's process if it runs here and admits a database's clients, or raise UnavailableError."""
@@ -114,6 +162,10 @@ class Router:
             if not running.collations.holds(database):
                 return running
             why = f"is checking or rebuilding the indexes of {database}"
+        elif running is not None and running.stalls.current.reason:
+            raise UnavailableError(running.stalls.current.reason, code=NO_REPLICA)
+        elif running is None and self._context.core.ledger.leader is None:
+            why = "is not running"
         else:
             why = "is waiting for a standby" if running is not None and running.report().is_primary else "is starting"
         raise UnavailableError(f"the primary on {self._context.name_of(server.primary.node)} {why}", code=UNAVAILABLE)
@@ -144,7 +196,7 @@ class Router:
             with closing(stream), self._while_primary(primary):
                 watch = running.postmaster.watch
                 cleared = self._cleared.setdefault(watch, set())
-                gate = Gate(watch, running.lease.shared, wanted.database, cleared, running.barriers.wait)
+                gate = Gate(watch, running.lease.shared, wanted.database, cleared, running.stalls.pass_barrier)
                 await carry_server(tunnel, stream, gate)
 
     def _watch(self, connection: socket.socket) -> ReactorStream:
@@ -160,25 +212,39 @@ class Router:
     async def _open(self, database: str, wait_s: float, *, direct: bool) -> tuple[Member, Tunnel | RunningMember]:
         """Wait for a primary that admits clients. Return a tunnel to it, or with `direct` its local process."""
         context, why = self._context, "the primary does not answer"
+        ledger, peers = context.core.ledger, context.core.peers
+        refused = "the PostgreSQL server is not accepting connections"
         with trio.move_on_after(wait_s):
             while True:
                 primary = context.require_server().primary
                 if self._tunnels[primary.node] >= TUNNELS_MAX:
                     what = f"this node has {TUNNELS_MAX} connections to the PostgreSQL primary"
                     raise ExhaustedError(what, code="limit.postgres-connections")
+                is_silent = primary.node != context.me and peers.silent_s(primary.node) >= UNRESPONSIVE_S
                 try:
                     if direct and primary.node == context.me:
                         return primary, self.local_primary(database)
-                    header, deadline = MESSAGES.encode(OpenSession(primary.id, database)), deadline_in(TRY_S)
+                    if is_silent and ledger.has_lost_quorum():
+                        raise UnavailableError("the primary's node is silent")
+                    header = MESSAGES.encode(OpenSession(primary.id, database))
+                    deadline = deadline_in(SILENT_TRY_S if is_silent and ledger.leader is None else TRY_S)
                     with self._while_primary(primary):
-                        peers = context.core.peers
                         return primary, await peers.open_tunnel(primary.node, SESSION_TUNNEL, header, deadline=deadline)
                 except FreecloudError as error:
-                    is_own = error.stable_code == UNAVAILABLE
+                    is_own = error.stable_code in (UNAVAILABLE, NO_REPLICA)
                     why = error.what if is_own else f"the primary on {context.name_of(primary.node)} does not answer"
+                    if ledger.has_lost_quorum() or (direct and error.stable_code == NO_REPLICA):
+                        why = self._with_quorum(why)
+                        raise NoPrimarySoon(refused, why=why, hint=STATUS_HINT, code=UNAVAILABLE) from error
                     await trio.sleep(TRY_AGAIN_S)
-        what = "the PostgreSQL server is not accepting connections"
-        raise UnavailableError(what, why=why, hint=STATUS_HINT, code=UNAVAILABLE)
+        raise UnavailableError(refused, why=why, hint=STATUS_HINT, code=UNAVAILABLE)
+
+    def _with_quorum(self, why: str) -> str:
+        """Add to a reason that this node has no quorum, if that is so."""
+        ledger = self._context.core.ledger
+        if ledger.leader is not None:
+            return why
+        return f"{why}, and there is no quorum: {ledger.quorum().text(ledger.state.members)}"
 
     @contextmanager
     def _while_primary(self, primary: Member) -> Iterator[None]:
@@ -232,8 +298,11 @@ class Router:
                 with trio.CancelScope() as asking:
                     async with background(notice_departure):
                         if operation == "barrier":
-                            await self._own_primary().barriers.wait()
+                            await self._own_primary().stalls.pass_barrier()
                             await channel.send(b"passed")
+                        elif operation == "stall":
+                            stall = await self._await_stall(Stall(*parse_stall(arguments)))
+                            await channel.send(f"stall {stall_words(stall.reason, stall.backends)}".encode())
                         elif operation == "lease":
                             await self._own_primary().lease.shared.wait()
                             await channel.send(b"passed")
@@ -248,8 +317,10 @@ class Router:
                     await _hand_over(channel, found[1])
                 elif found is not None and not isinstance(found[1], RunningMember):
                     await self._carry(channel, found[0], found[1])
+            except NoPrimarySoon as error:
+                await channel.send(f"refused {error.why}".encode())
             except FreecloudError as error:
-                await channel.send(f"unavailable {error.why or error.what}".encode())
+                await channel.send(f"unavailable {self._with_quorum(error.why or error.what)}".encode())
 
     async def _hold_side_link(self, channel: trio.socket.SocketType) -> None:
         """Invite the SQL process to a side link. Return when that must end, which closing `channel` tells it."""
@@ -271,7 +342,7 @@ class Router:
 
     def _own_primary(self) -> RunningMember:
         if (running := self._running(self._context.require_server().primary.id)) is None:
-            raise UnavailableError("the primary is no longer on this node")
+            raise UnavailableError("the primary no longer runs on this node")
         return running
 
     async def _carry(self, channel: trio.socket.SocketType, primary: Member, tunnel: Tunnel) -> None:

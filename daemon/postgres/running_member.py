@@ -28,6 +28,7 @@ from daemon.postgres.postmaster import Postmaster
 from daemon.postgres.probe import PROBE_EVERY_S, PROBE_S, Probe
 from daemon.postgres.replication import Replication
 from daemon.postgres.sessions import Session, local_session
+from daemon.postgres.stalls import Stalls
 from mesh.errors import FreecloudError, UnavailableError
 from scheduler.postgres.model import UNKNOWN_END, Duty, Report, State, WalEnd, duty_of, wire_name
 from scheduler.postgres.settings import Machine, configuration
@@ -104,6 +105,7 @@ class RunningMember:
         self.probe = Probe(member.id, postmaster.port, self.session, context.patience)
         self.barriers = Barriers(self.session, lambda: self._duty.standbys)
         self.lease = LeaseRenewal(context, member.id, postmaster.lease_page, self.barriers.wait)
+        self.stalls = Stalls(context, self.probe, self.barriers, self.session, self._configure)
         self.collations = CollationChecks(context, self.session)
         spool = Spool(directory.data, context.programs.owner)
         self.archiver = Archiver(context, member.id, spool, postmaster.port, lambda: self.probe.latest.is_primary)
@@ -134,6 +136,7 @@ class RunningMember:
                 nursery.start_soon(self._repeat, "cannot pass a barrier", self._release_held)
                 nursery.start_soon(self._repeat, "cannot change the settings", self._follow_settings)
                 nursery.start_soon(self._repeat, "cannot change a replication slot", self._follow_slots)
+                nursery.start_soon(self._repeat, "cannot end the waits of its clients", self.stalls.run)
                 nursery.start_soon(self.lease.run)
                 nursery.start_soon(self.archiver.run)
                 nursery.start_soon(self._check_collations)
@@ -248,7 +251,7 @@ class RunningMember:
         """Write the configuration, for a new duty if one is given, and wait until new sessions have it."""
         async with self._configuring:
             duty = duty or self._duty
-            machine = machine_of(self._context, self._replication)
+            machine = replace(machine_of(self._context, self._replication), is_stalled=self.stalls.is_read_only)
             server = self._context.require_server()
             text = configuration(server, self._member, duty, self._startup, machine)
             if text != self._configuration:

@@ -11,6 +11,7 @@ from daemon.apps.packages.channel import Channel
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.postgres.messages import (
+    AWAIT_STALL,
     CREATE,
     DUMP_TUNNEL,
     GET_REPORT,
@@ -22,6 +23,7 @@ from daemon.postgres.messages import (
     GetReport,
     Inspect,
     Inspection,
+    Stall,
     no_server,
 )
 from daemon.sql.app_databases import AppDatabases
@@ -45,6 +47,7 @@ class PostgresService:
         self._core, self._runner, self._files, self._channel = core, runner, files, channel
         self._loaded: PostgresNode | None = None
         server.register(GET_REPORT, self._serve_report)
+        server.register(AWAIT_STALL, self._serve_stall)
         server.register(CREATE, self._serve_create)
         server.register(INSPECT, self._serve_inspection)
         server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, self._serve_session)
@@ -115,6 +118,9 @@ class PostgresService:
 
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
         return self.node.report()
+
+    async def _serve_stall(self, caller: Caller, known: Stall) -> Stall:
+        return await self.existing().router.await_own_stall(known)
 
     async def _serve_create(self, caller: Caller, request: Create) -> Report:
         await self.node.ensure_server(request.major, may_forward=False)

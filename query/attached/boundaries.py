@@ -12,19 +12,19 @@ class Boundaries:
 
     def __init__(self) -> None:
         self._head = b""  # an incomplete header, which is held back
-        self._missing = 0  # bytes of the current message that have not arrived
+        self.missing = 0  # bytes of the current message that have not arrived
         self._kind = READY
         self.completed = 0
         """The number of statements that completed in the last chunk."""
 
     @property
     def is_between_messages(self) -> bool:
-        return not self._missing
+        return not self.missing
 
     @property
     def is_ready(self) -> bool:
         """Whether the last message was ReadyForQuery."""
-        return self._kind == READY and not self._missing
+        return self._kind == READY and not self.missing
 
     @property
     def is_after_error(self) -> bool:
@@ -33,7 +33,7 @@ class Boundaries:
     def feed(self, chunk: bytes) -> bytes:
         """Return the bytes to forward. Raises 08P01 if they are not protocol messages."""
         chunk = self._head + chunk
-        at, end, kind, completed = self._missing, len(chunk), self._kind, 0
+        at, end, kind, completed = self.missing, len(chunk), self._kind, 0
         last_head, unpack = end - HEAD.size, HEAD.unpack_from
         while at <= last_head:
             kind, length = unpack(chunk, at)
@@ -42,5 +42,5 @@ class Boundaries:
             completed += kind == COMPLETE
             at += 1 + length
         self._kind, self.completed = kind, completed
-        self._missing, self._head = max(at - end, 0), chunk[at:]
+        self.missing, self._head = max(at - end, 0), chunk[at:]
         return chunk[:at]

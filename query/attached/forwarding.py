@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING
@@ -20,6 +21,7 @@ from mesh.http.reactor import ReactorStream
 from mesh.http.streams import BROKEN
 from query.attached.boundaries import Boundaries
 from query.attached.managed import Gate
+from query.attached.stalls import StallWatch, drop_read_write, explain_errors
 from query.pgwire.framing import FatalError
 from query.pgwire.socket_transport import SocketTransport
 from query.pgwire.transport import ClientGone
@@ -32,16 +34,18 @@ CHUNK_BYTES = 64 * 1024
 GONE_S = 10.0
 """A statement whose client has left is cancelled after this long."""
 
+Lost = Callable[[], FatalError]
+
 
 class Forwarder(ABC):
     """Both directions of one session. A subclass reaches the server. The caller must `close` it.
 
     Args:
         executed: Its only element counts the completed statements.
-        lost: The error for the client if the server disconnects without one.
+        lost: Returns the error for the client if the server disconnects without one.
     """
 
-    def __init__(self, line: SocketTransport, executed: memoryview, lost: FatalError) -> None:
+    def __init__(self, line: SocketTransport, executed: memoryview, lost: Lost) -> None:
         self._line, self._executed, self._lost = line, executed, lost
         self._client = line.reactor_stream()
         self._boundaries = Boundaries()
@@ -51,6 +55,8 @@ class Forwarder(ABC):
         self._answered: trio.Event | None = None
         self._is_busy = self._is_held = self._has_client_left = self._has_server_left = False
         self._is_server_reading = True
+        self.stalls: StallWatch | None = None
+        """Is set for a session on the managed server."""
 
     @property
     def may_be_running(self) -> bool:
@@ -108,6 +114,8 @@ class Forwarder(ABC):
         except OSError:
             chunk = b""
         if chunk:
+            if self.stalls is not None and self.stalls.reason and not self._is_busy:
+                chunk = drop_read_write(chunk)
             if self._send_request(chunk) and not client.readable:
                 return
         elif chunk is None:
@@ -159,7 +167,11 @@ class Forwarder(ABC):
         """Return whether the client's socket took all of it."""
         boundaries, chunk, self._answer = self._boundaries, self._answer, b""
         try:
-            is_sent = self._client.push(boundaries.feed(chunk))
+            if self.stalls is not None and self.stalls.reason:
+                start = boundaries.missing
+                is_sent = self._client.push(explain_errors(boundaries.feed(chunk), start, self.stalls.reason))
+            else:
+                is_sent = self._client.push(boundaries.feed(chunk))
         except (OSError, FatalError) as error:
             self.end(ClientGone() if isinstance(error, OSError) else error)
             return False
@@ -175,7 +187,7 @@ class Forwarder(ABC):
         except (ClientGone, FreecloudError) as error:
             self.end(error)
         else:
-            self.end(ClientGone() if self._boundaries.is_after_error else self._lost)
+            self.end(ClientGone() if self._boundaries.is_after_error else self._lost())
 
     async def _wait_for_reader(self) -> None:
         await self._line.send(b"")
@@ -192,7 +204,7 @@ class SocketForwarder(Forwarder):
     """
 
     def __init__(
-        self, line: SocketTransport, server: socket.socket, executed: memoryview, lost: FatalError, gate: Gate | None
+        self, line: SocketTransport, server: socket.socket, executed: memoryview, lost: Lost, gate: Gate | None
     ) -> None:
         super().__init__(line, executed, lost)
         self._server_socket, self._gate = server, gate
@@ -269,7 +281,7 @@ class SocketForwarder(Forwarder):
 class TunnelForwarder(Forwarder):
     """A session with a tunnel to the daemon of the primary's node, which has checked each answer."""
 
-    def __init__(self, line: SocketTransport, tunnel: RemoteTunnel, executed: memoryview, lost: FatalError) -> None:
+    def __init__(self, line: SocketTransport, tunnel: RemoteTunnel, executed: memoryview, lost: Lost) -> None:
         super().__init__(line, executed, lost)
         self._tunnel = tunnel
         self._unsent = b""

@@ -7,13 +7,15 @@ Each request is one packet on a new connection to the daemon's socket, and has o
     link                       link INVITATION      to a side link, which must end when the daemon closes this socket
     barrier                    passed
     lease                      passed               once the primary's place has been confirmed
+    stall PIDS REASON          stall PIDS REASON    when the primary's state differs; see `query.attached.stalls`
     scratch-parents DATABASE…  parents DATABASE…    those that may have scratch databases
     scratch-login NAME PARENT… login PARENT USER PASSWORD   for the scratch database NAME of one of these parents
                                missing [PARENT LIMIT]       with a parent that has reached its limit
 
-The reply `unavailable TEXT` means that no primary admitted clients within SECONDS. The answers on a local connection
-must pass a `Gate`; those on a remote one are checked by the daemon of the primary's node. After the reply
-`remote`, sessions use a side link to that daemon if one can be opened (`query.attached.primary_link`).
+The reply `unavailable TEXT` means that no primary admitted clients within SECONDS, and `refused TEXT` that none will
+before a node returns. The answers on a local connection must pass a `Gate`; those on a remote one are checked by the
+daemon of the primary's node. After the reply `remote`, sessions use a side link to that daemon if one can be opened
+(`query.attached.primary_link`).
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from mesh.dataclass import dataclass
 from mesh.http.streams import ByteStream, SocketByteStream
 from query.attached.commit_watch import CommitWatch
 from query.attached.shared_lease import SharedLease
+from query.attached.stalls import HINT, StallWatch
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire.framing import FatalError
 
@@ -47,8 +50,11 @@ SESSIONS_MAX = 520
 
 PACKET_BYTES_MAX = 32 * 1024
 DESCRIPTORS_MAX = 4
-HINT = "see `freecloud db postgres status`"
 ALL_HELD = "*"
+
+
+class Refused(SqlUnavailable):
+    """The server admits no client, and waiting for it is useless."""
 
 
 class Gate:
@@ -108,6 +114,7 @@ class ManagedServer:
         self._watches: dict[int, tuple[CommitWatch, SharedLease, set[str]]] = {}  # by the inode of the log
         self._users: Counter[CommitWatch] = Counter()
         self._link: PrimaryLink | None = None
+        self.stalls = StallWatch(self._ask_for_words)
 
     async def connect(self, database: str, wait_s: float) -> Route:
         """Connect to the primary, and wait for one if necessary. The caller must `release` the route.
@@ -180,6 +187,9 @@ class ManagedServer:
         """Wait until the primary on this node is known to have kept its place. Raises 57P03."""
         await self._ask("lease")
 
+    async def _ask_for_words(self, request: str) -> list[str]:
+        return (await self._ask(request))[0]
+
     async def _ask(self, request: str) -> tuple[list[str], array[int]]:
         descriptors = array("i")
         try:
@@ -197,14 +207,18 @@ class ManagedServer:
                 os.close(descriptor)
             raise unavailable("The SQL process has too many open files.")
         word, _, rest = reply.decode().partition(" ")
+        if word == "refused":
+            raise unavailable(rest, Refused)
         if word in ("", "unavailable"):
             raise unavailable(rest or "This node is stopping.")
         return [word, *rest.split()], descriptors
 
 
 def lost_primary(detail: str = "") -> FatalError:
-    return FatalError("08006", "lost the connection to the PostgreSQL primary", detail=detail)
+    detail = detail or "It has stopped, or this node cannot reach it."
+    hint = f"the outcome of a commit that got no answer is unknown; {HINT}"
+    return FatalError("08006", "lost the connection to the PostgreSQL primary", detail=detail, hint=hint)
 
 
-def unavailable(detail: str) -> SqlUnavailable:
-    return SqlUnavailable("57P03", "the PostgreSQL server is not accepting connections", detail=detail, hint=HINT)
+def unavailable(detail: str, kind: type[SqlUnavailable] = SqlUnavailable) -> SqlUnavailable:
+    return kind("57P03", "the PostgreSQL server is not accepting connections", detail=detail, hint=HINT)

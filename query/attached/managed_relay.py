@@ -15,7 +15,7 @@ import trio
 from mesh.http.streams import BROKEN
 from query.attached.address import Address, parse_url
 from query.attached.client import CHUNK_BYTES, LOGIN_BYTES_MAX
-from query.attached.managed import WAIT_S, ManagedServer, Route, lost_primary, unavailable
+from query.attached.managed import WAIT_S, ManagedServer, Refused, Route, lost_primary, unavailable
 from query.attached.readers import reader_of, reader_password
 from query.attached.relay import Login, Relay
 from query.attached.urls import ARRIVAL_S, InstanceUrls
@@ -58,10 +58,21 @@ class ManagedRelay(Relay):
         super().__init__(instance, options, on_close)
         self._urls, self._server, self._is_reader = urls, server, is_reader
         self._route: Route | None = None
+        self._stalls = server.stalls
+
+    def end_if_committing(self, backends: set[int], why: FatalError) -> None:
+        if self._login is not None and self._login.protocol.process in backends:
+            self._is_left_running = True
+            self.end(why)
+
+    async def close(self) -> None:
+        self._server.stalls.discard(self)
+        await super().close()
 
     async def _log_in(self) -> Login:
         failure: SqlError = unavailable("The primary does not answer.")
         limit_s = FIRST_LOGIN_S
+        self._server.stalls.add(self)
         with trio.move_on_after(WAIT_S) as waiting:
             address = await self._address()
             if self._is_reader:
@@ -73,7 +84,10 @@ class ManagedRelay(Relay):
                         return await _authenticate(self._route, address, self._startup)
                     failure, limit_s = unavailable("The primary does not answer."), 2 * limit_s
                 except SqlError as error:
-                    if error.sqlstate not in PASSING and not self._drop_role_settings(error):
+                    if error.sqlstate == "08006" and (reason := self._server.stalls.reason):
+                        error = unavailable(f"The database has a commit that is not replicated: {reason}.", Refused)
+                    is_passing = error.sqlstate in PASSING and not isinstance(error, Refused)
+                    if not is_passing and not self._drop_role_settings(error):
                         raise FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint) from None
                     failure = error if self._route is None else unavailable(f"The last login failed: {error.what}.")
                 self._release()
@@ -103,7 +117,7 @@ class ManagedRelay(Relay):
             self._server.release(route)
 
     def _lost(self) -> FatalError:
-        return lost_primary()
+        return lost_primary(self._server.stalls.reason)
 
 
 async def _authenticate(route: Route, address: Address, settings: dict[str, str]) -> Login:

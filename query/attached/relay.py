@@ -15,6 +15,7 @@ from query.attached.address import parse_url
 from query.attached.client import CANCEL_S, InstanceClient
 from query.attached.forwarding import Forwarder, SocketForwarder, TunnelForwarder
 from query.attached.managed import Gate
+from query.attached.stalls import StallWatch
 from query.attached.urls import InstanceUrls
 from query.backend import Notice, TransactionStatus
 from query.catalog.definitions import Instance
@@ -76,6 +77,8 @@ class Relay(RelayedSession):
         self._connecting = trio.CancelScope()
         self._ending: FatalError | None = None
         self._is_cancelling = False
+        self._stalls: StallWatch | None = None
+        self._is_left_running = False  # its statement must not be cancelled
         self.is_admitted: Callable[[], bool] = lambda: True
 
     def end_if_revoked(self) -> None:
@@ -136,9 +139,10 @@ class Relay(RelayedSession):
         if self._ending is not None:
             raise self._ending
         if isinstance(login.connection, socket.socket):
-            self._forwarder = SocketForwarder(line, login.connection, protocol.executed, self._lost(), login.gate)
+            self._forwarder = SocketForwarder(line, login.connection, protocol.executed, self._lost, login.gate)
         else:
-            self._forwarder = TunnelForwarder(line, login.connection, protocol.executed, self._lost())
+            self._forwarder = TunnelForwarder(line, login.connection, protocol.executed, self._lost)
+        self._forwarder.stalls = self._stalls
         for notice in (*self._notices, *login.notices):
             protocol.say(replies.notice_response(notice))
         for name, value in login.protocol.parameters.items():
@@ -168,7 +172,7 @@ class Relay(RelayedSession):
         """Cancel the statement that may still run, and close the connection to the server."""
         forwarder = self._forwarder
         try:
-            if forwarder is not None and forwarder.may_be_running:
+            if forwarder is not None and forwarder.may_be_running and not self._is_left_running:
                 with trio.CancelScope(shield=True):
                     await self.cancel(LAST_CANCEL_S)
         finally:

@@ -152,6 +152,11 @@ class PgClient:
         return requests.cancel(self._protocol.process, self._protocol.key)
 
     @property
+    def process(self) -> int:
+        """The pid of the session's process on the server."""
+        return self._protocol.process
+
+    @property
     def parameters(self) -> Mapping[str, str]:
         """What the server has told of its settings."""
         return self._protocol.parameters

@@ -20,7 +20,7 @@ from query.pgwire.framing import MessageReader, broken
 from query.pgwire.scram import ITERATIONS_MAX, PLAIN, PLUS, ScramClient
 from query.prepared import ResultColumn
 
-UNAVAILABLE = ("57P01", "57P03", "08007")
+UNAVAILABLE = ("57P01", "57P03", "08006", "08007")
 """The node stops; no leader is reached; the outcome is unknown."""
 
 MESSAGE_BYTES_MAX = 256 * 1024 * 1024

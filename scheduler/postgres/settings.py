@@ -104,6 +104,7 @@ class Machine:
     upstream_port: int  # the loopback port that leads to the member that it streams from
     is_disk_full: bool = False
     patience: float = 1.0
+    is_stalled: bool = False  # no replica acknowledges its commits
 
 
 def parse_setting(name: str, text: str) -> int:
@@ -188,6 +189,6 @@ def configuration(server: Server, member: Member, duty: Duty, startup: dict[str,
         "wal_keep_size": f"{min(WAL_KEEP_KB, values['max_slot_wal_keep_size'])}kB",
         "wal_sender_timeout": timeout,
         "wal_receiver_timeout": timeout,
-        "default_transaction_read_only": "on" if machine.is_disk_full else "off",
+        "default_transaction_read_only": "on" if machine.is_disk_full or machine.is_stalled else "off",
     }
     return "".join(f"{name} = '{value}'\n" for name, value in lines.items())

@@ -81,6 +81,7 @@ class Node:
         self.lease.give(inf)
         self.renewal, self.renewals = trio.Event(), 0
         self.has_primary = True
+        self.stalls = trio.open_memory_channel(0)
         self.requests = 0
         self.role_settings = ()
 
@@ -101,10 +102,12 @@ class Node:
             nursery.start_soon(self._reply, (await listener.accept())[0])
 
     async def _reply(self, channel):
-        self.requests += 1
         with channel:
             words = (await channel.recv(100)).split()
-            if words[0] == b"barrier":
+            self.requests += words[0] != b"stall"
+            if words[0] == b"stall":
+                await channel.send(await self.stalls[1].receive())
+            elif words[0] == b"barrier":
                 await self.barrier.wait()
                 await channel.send(b"passed")
             elif words[0] == b"lease":
@@ -375,3 +378,17 @@ async def test_a_roles_settings_are_passed_on_and_read_only_outlasts_their_refus
         while not greeting.endswith(READY):
             greeting += await client.receive_some()
         assert b"do not apply to this database: statement_timeout" in greeting
+
+
+async def test_a_waiting_commit_ends_as_unknown_in_a_stall_and_is_not_cancelled(tmp_path):
+    async with running(tmp_path) as node:
+        client, backend = await node.session()
+        await client.send_all(REQUEST)
+        assert await read(backend, len(REQUEST)) == REQUEST
+        await node.stalls[0].send(b"stall 6 no replica answers")
+        assert await is_silent(client)
+        await node.stalls[0].send(b"stall 6,7 no replica answers")
+        rest = await read_rest(client)
+        assert b"C08007" in rest and b"because no replica answers" in rest
+        assert await read_rest(backend) == b""
+        assert node.requests == 1, "a cancel request would need another connection"

@@ -12,7 +12,8 @@ from mesh.errors import ExhaustedError
 
 async def test_a_session_beyond_the_limit_is_refused_at_once():
     server = SimpleNamespace(primary=Member("0" * 16, "other"))
-    router = Router(SimpleNamespace(require_server=lambda: server), lambda member_id: None)
+    core = SimpleNamespace(ledger=None, peers=None)
+    router = Router(SimpleNamespace(require_server=lambda: server, core=core), lambda member_id: None)
     with ExitStack() as sessions:
         for _ in range(TUNNELS_MAX):
             sessions.enter_context(router._counted("other"))

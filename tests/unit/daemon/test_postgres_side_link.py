@@ -14,7 +14,7 @@ import trio
 import trio.testing
 
 from daemon.base.changes import ChangeSignal
-from daemon.postgres.messages import SESSION_TUNNEL, SIDE_LINK_TUNNEL
+from daemon.postgres.messages import AWAIT_STALL, SESSION_TUNNEL, SIDE_LINK_TUNNEL, Stall
 from daemon.postgres.router import Router
 from mesh.errors import UnreachableError
 from mesh.link.side_link import dial_side_link
@@ -48,8 +48,10 @@ class Daemon:
         self.node, self.me = node, node.id
         self.server = SimpleNamespace(primary=SimpleNamespace(id="first", node=primary.id))
         home = SimpleNamespace(postgres_socket=path)
-        self.core = SimpleNamespace(peers=node.peers, change_signal=ChangeSignal(), home=home)
+        ledger = SimpleNamespace(leader=node.id, has_lost_quorum=lambda: False)
+        self.core = SimpleNamespace(ledger=ledger, peers=node.peers, change_signal=ChangeSignal(), home=home)
         self.router = router = Router(self, lambda member_id: member if member_id == "first" else None)
+        node.server.register(AWAIT_STALL, lambda caller, known: router.await_own_stall(known))
         node.server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, lambda _, *rest: router.serve_tunnel(*rest))
         node.server.register_tunnel(
             SIDE_LINK_TUNNEL, Role.TRUSTED, lambda caller, *rest: router.serve_side_link(caller.node_id, *rest)
@@ -74,7 +76,9 @@ class World(Node):
             is_serving=True,
             collations=SimpleNamespace(holds=lambda database: False),
             postmaster=SimpleNamespace(port=port, watch=self.watch),
-            barriers=self.barrier,
+            stalls=SimpleNamespace(
+                current=Stall(), pass_barrier=self.barrier.wait, wait_for_change=lambda known: trio.Event().wait()
+            ),
             lease=SimpleNamespace(shared=self.lease),
             report=lambda: SimpleNamespace(is_primary=True),
         )

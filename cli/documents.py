@@ -427,6 +427,7 @@ PRINTED: dict[str, Any] = {
     "storage rb": files.BucketChanged,
     "storage quota": files.BucketChanged,
     "storage versioning": files.BucketChanged,
+    "storage min-copies": files.BucketChanged,
     "storage check": files.FilesChecked,
     "storage expire": BucketExpiry,
     "storage remote add": remotes.Remote,

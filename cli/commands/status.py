@@ -117,7 +117,12 @@ def _tolerance(tolerance: Tolerance) -> str:
     names = ", ".join(spare) if len(spare) <= NAMES_MAX else f"the {'other ' * bool(needs)}{len(spare)} nodes"
     if len(spare) > 1 and tolerance["failures"]:
         names = f"any {'one' if tolerance['failures'] == 1 else tolerance['failures']} of {names}"
-    return (names or "no node") + (f"; writes need {needs}" if needs else "")
+    parts = [names or "no node"]
+    if needs:
+        parts.append(f"writes need {needs}")
+    if files_need := tolerance.get("files_need"):  # a node of 0.3.0 does not send it
+        parts.append(f"some files need {', '.join(files_need)}")
+    return "; ".join(parts)
 
 
 def _can_stop(status: Status) -> dict[str, str]:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 NO_QUOTA = "none"
 EXPIRE_EXAMPLE = "freecloud storage expire backups --after 30d"
+COPIES_EXAMPLE = "freecloud storage min-copies films 1"
 VERSIONING_EXAMPLE = "freecloud storage versioning backups on"
 
 
@@ -30,6 +31,9 @@ def configure(place: Any) -> None:
     keep = verb(place, "versioning", "turn object versioning on or off", set_versioning, VERSIONING_EXAMPLE)
     about(keep, "bucket", "bucket", metavar="BUCKET", help="bucket name")
     keep.add_argument("versioning", choices=["on", "off"], help="turning it off keeps existing old versions")
+    copies = verb(place, "min-copies", "allow or forbid one copy when room is short", set_min_copies, COPIES_EXAMPLE)
+    about(copies, "bucket", "bucket", metavar="BUCKET", help="bucket name, or a system bucket such as _volumes")
+    copies.add_argument("copies", choices=["1", "2"], help="1 accepts files that have no room for a second copy")
     expire = verb(place, "expire", "show or set expiry rules (applied hourly)", show_or_set_expiry, EXPIRE_EXAMPLE)
     about(
         expire,
@@ -92,6 +96,16 @@ def set_versioning(options: argparse.Namespace) -> int:
     wanted = {"versioning": options.versioning}
     answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body=wanted)
     return _tell(options, answer, f"now has versioning {options.versioning}")
+
+
+def set_min_copies(options: argparse.Namespace) -> int:
+    wanted = {"min_copies": int(options.copies)}
+    answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body=wanted)
+    if options.copies == "2":
+        return _tell(options, answer, "now needs two copies; files that have one get a second when there is room")
+    return _tell(
+        options, answer, "now allows one copy when there is no room for two; such a file is lost with its disk"
+    )
 
 
 def show_or_set_expiry(options: argparse.Namespace) -> int:

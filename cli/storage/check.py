@@ -36,10 +36,13 @@ def _version_of(lost: LostObject) -> str:
 
 
 def _tell(found: FilesChecked) -> None:
+    missing = output.count(found["short"], "chunk")
+    if single := found.get("single"):  # a node of 0.3.0 does not send it
+        missing += f", of which {single} with one copy"
     output.fields(
         {
             "checked": f"{output.count(found['objects'], 'object')}, {output.count(found['pieces'], 'chunk')}",
-            "missing copies": output.count(found["short"], "chunk"),
+            "missing copies": missing,
             "unreadable": output.count(found["lost"], "object"),
             "not responding": ", ".join(found["silent"]) or "-",
         }

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 
 NO_BUCKETS = "no buckets yet; create one with `freecloud storage mb` or `freecloud storage upload`"
+ROOM_TEXTS = {"second": "takes no third copies", "required": "takes only required copies", "none": "takes no copies"}
 KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{} (versioning off)"}
 DELETE_HELP = (
     "delete the objects that DIR lacks, permanently unless the bucket has versioning; "
@@ -295,10 +296,29 @@ def _status_fields(status: FilesStatus, *, is_verbose: bool) -> dict[str, str]:
         "corrupt": f"{output.count(damaged, 'chunk')} found on this node and quarantined" if damaged else "0",
         "using old keys": f"{output.count(old, 'object')}; see `freecloud storage rekey --help`" if old else "0",
     }
+    fields |= _room_fields(status)
     if part_time:
         fields["part-time nodes"] = "; ".join(map(_part_time_text, part_time))
     if is_verbose:
         fields["index"] = _groups_text(status["groups"])
+    return fields
+
+
+def _room_fields(status: FilesStatus) -> dict[str, str]:
+    """Describe the lack of room, if there is any. A node of 0.3.0 sends none of these figures."""
+    holders, fields = status["holders"], {}
+    short = [each for each in holders if each.get("room_for", "all") != "all"]
+    if short:
+        fields["short of room"] = "; ".join(f"{each['node']} {ROOM_TEXTS[each['room_for']]}" for each in short)
+    if status.get("two_copies"):
+        fields["only two copies"] = output.count(status["two_copies"], "chunk")
+    if status.get("one_copy"):
+        only = [each for each in holders if each["only_copies"]]
+        fields["only one copy"] = "; ".join(
+            f"{output.count(each['only_copies'], 'chunk')} on {each['node']}" for each in only
+        )
+    if status.get("one_copy_buckets"):
+        fields["one copy allowed"] = ", ".join(status["one_copy_buckets"])
     return fields
 
 

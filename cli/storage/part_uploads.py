@@ -55,7 +55,8 @@ class PartUpload:
             return self._complete(list(self._send_parts(file, upload)))
         except FreecloudError as error:
             is_retried = isinstance(error, MissingError) or error.stable_code in SEND_WHOLE
-            is_full = isinstance(error, ExhaustedError) and error.stable_code not in BUSY
+            is_limit = isinstance(error, ExhaustedError) and error.stable_code not in BUSY
+            is_full = is_limit or error.stable_code == "limit.room"
             if self._query and (is_retried or is_full or isinstance(error, FileChanged)):
                 with suppress(FreecloudError):  # the first error matters, and the parts expire anyway
                     self._client.delete(f"{self._path}?{self._query}")

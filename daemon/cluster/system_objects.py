@@ -11,15 +11,29 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S
 from mesh.errors import ConflictError, MissingError, NoQuorumError
 from storage.chunks.chunks import CHUNK_BYTES, Plain
-from storage.index.index_entries import StoredObject
+from storage.index.index_entries import ChangeBucket, StoredObject
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
+
+SYSTEM_BUCKETS = {
+    "_volumes": "snapshots of volumes",
+    "_postgres": "PostgreSQL's archive",
+    "_images": "stored images",
+    "_checkpoints": "checkpoints",
+}
 
 CONTENT_TYPE = "application/octet-stream"
 
 READ_BYTES = 4 * CHUNK_BYTES
 """The part of an object that is in memory while `chunks` yields it."""
+
+
+async def set_min_copies(files: Files, bucket: str, min_copies: int, *, deadline: float) -> None:
+    """Allow or forbid one copy in a system bucket, which may not exist yet."""
+    files = files.with_system_buckets()
+    await files.ensure_system_bucket(bucket, deadline=deadline)
+    await files.change(bucket, ChangeBucket(bucket, min_copies=min_copies), deadline)
 
 
 class SystemObjects:

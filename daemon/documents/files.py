@@ -30,6 +30,7 @@ class Bucket(TypedDict):
     incomplete_uploads: int  # Number of multipart uploads that are neither completed nor aborted
     incomplete_upload_bytes: int  # Size of their parts
     quota_bytes: int | None  # Maximum total size; null for no quota
+    min_copies: int  # 2, or 1 if an upload may have one copy when there is no room for two
     public: bool  # Whether anyone may read its objects
     website: bool  # Whether it is also served as a website
 
@@ -182,6 +183,8 @@ class HolderState(TypedDict):
     awaited: int  # Number of partitions that it has yet to receive
     awaited_bytes: int  # Estimated size of those partitions
     missing: int  # Copies that other nodes found missing on it and have yet to send
+    room_for: Literal["all", "second", "required", "none"]  # The least important copies that it has room for
+    only_copies: int  # Chunks that no other node has, for lack of room
     answers: bool  # Whether it responds; if not, its partitions may lack a copy until it returns or is replaced
 
 
@@ -226,6 +229,7 @@ class FilesChecked(TypedDict):
     pieces: int  # Same as `chunks`
     chunks: int  # Chunks of those objects; small objects are stored in the index and have none
     short: int  # Chunks with fewer copies than the reachable nodes could hold
+    single: int  # Those of them that have one copy
     lost: int  # Objects that cannot be read
     named: list[LostObject]  # The first 1,000 unreadable objects; only in the last line
     unchecked: int  # Other objects whose chunk list could not be read
@@ -257,6 +261,9 @@ class FilesStatus(TypedDict):
     pending_bytes: int | None  # Space on this node that removed files still take; null if it could not be measured
     is_short_of_space: bool  # Whether this node is short of disk space, and so frees that space without the usual delay
     missing: int  # Missing copies across the mesh that are waiting for repair
+    one_copy: int  # Chunks that have one copy for lack of room, at the last repair scans
+    two_copies: int  # Chunks that have no third copy for lack of room
+    one_copy_buckets: list[str]  # Buckets that allow one copy, including system buckets
     lost: int  # Objects with a chunk that no node had at this node's last check
     done_in_s: int | None  # Estimated seconds to finish repairs and moves; null if unknown, stalled or a node is down
     on_guests: int  # Same as `on_untrusted_nodes`

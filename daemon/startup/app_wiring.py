@@ -153,7 +153,6 @@ class AppServices:
             server=mesh.server,
             secrets=mesh.secrets,
             check_copy=self._headroom.check_copy,
-            free_bytes=lambda: self._headroom.disk_use().free_bytes,
             limits=mesh.config.limits,
             change_signal=mesh.change_signal,
             jobs=self._jobs,

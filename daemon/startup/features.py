@@ -258,6 +258,7 @@ FEATURES = (
         warnings={"files": audit.status_warnings},
         node_hooks=lambda _: file_stops.NODE_HOOKS,
         secret_kinds={BUCKET_DATA_KEY: Treatment.LEFT_OUT},  # restored files are encrypted under new keys
+        backup="daemon.backup.rules.system_buckets",
     ),
     Feature(
         "remotes",

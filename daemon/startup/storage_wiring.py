@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import random
+import shutil
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -21,6 +23,7 @@ from daemon.cluster.views import with_names
 from daemon.cluster.voters_clock import VotersClock
 from daemon.config.home import Home, NameListFile
 from daemon.config.limits import NodeLimits
+from daemon.local.headroom import spared_bytes
 from daemon.secrets.bucket_keys import SealedBucketKeys
 from daemon.secrets.sealed_secrets import SealedSecrets
 from gossip.members import MemberState
@@ -36,6 +39,7 @@ from storage.chunks.lazy_store import RESERVE_BYTES, LazyChunkStore
 from storage.index.indexes import FRESH_S_MAX, Indexes
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
+from storage.maintenance.eviction import Evictor
 from storage.maintenance.expiry import Expirer
 from storage.maintenance.full_disk import retry_while_full
 from storage.maintenance.rebalance import PartitionMover
@@ -43,6 +47,7 @@ from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
 from storage.maintenance.repair import RepairWorker
 from storage.maintenance.scrub import Scrub
+from storage.maintenance.shortfall import refused_in
 from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.objects import Objects
 from storage.objects.service import Files
@@ -51,9 +56,13 @@ from storage.replication.capacity import MIB, CapacityReporter
 from storage.replication.placement import ChunkPlacement, is_diskless
 from storage.replication.redundancy import Redundancy
 from storage.replication.replicator import ChunkReplicator
+from storage.replication.room import CopyKind, Room
 from storage.replication.throttle import Throttle
 
 PROPOSE_S = 10.0
+
+MARGIN_BYTES = 32 * MIB
+"""Chunks stop this far before the disk's reserve or first threshold, so that they never make it count as full."""
 
 LIVE_STATES = (MemberState.ALIVE, MemberState.SUSPECT)
 
@@ -73,7 +82,6 @@ class StorageServices:
         server: RpcServer,
         secrets: SealedSecrets,
         check_copy: Callable[[], None],
-        free_bytes: Callable[[], int],
         limits: NodeLimits,
         change_signal: ChangeSignal,
         jobs: Jobs,
@@ -87,13 +95,15 @@ class StorageServices:
         self._ledger = ledger
         self._gossip = gossip
         self._check_copy = check_copy
-        self._free_bytes = free_bytes
+        self._home, self._limits = home, limits
+        self._last_room_bytes = 0
         self._known: tuple[object, ...] = ()  # the cache key of `_places`
         self._places = ChunkPlacement(None, ())
         self._redundancy = Redundancy(me, ledger, peers, is_alive=self._is_live)
         self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
         self.copies.is_rationed = partial(is_rationed, ledger, peers)
+        self.copies.refused_by = self._refused_by
         keys = SealedBucketKeys(ledger, secrets)
         uploads = self._make_uploads(peers, server, is_first_start=is_first_start)
         self._objects = Objects(self.copies)
@@ -109,7 +119,7 @@ class StorageServices:
             peers, limits.untrusted_audit_interval_s, change_signal, jobs
         )
         self._moves = self._make_moves(throttle, change_signal, jobs)
-        self.repair_backlog = RepairBacklog(peers, server, self.repair, self._moves)
+        self.repair_backlog = RepairBacklog(peers, server, self.repair, self._moves, self.copies.room)
         self._capacity = CapacityReporter(
             me, ledger, self.chunks, free_bytes=self._room_bytes, wait=change_signal.reader()
         )
@@ -117,6 +127,20 @@ class StorageServices:
         self._checks = ConsistencyChecker(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
         self.reclaim = Reclaim(self.chunks, self.files, self.repair, self._compaction, self._room_bytes)
+        self._evictor = self._make_evictor()
+
+    def _make_evictor(self) -> Evictor:
+        return Evictor(
+            self._me,
+            self.chunks,
+            self.copies,
+            self.files,
+            placement=self.places,
+            is_alive=self._is_live,
+            compact=self._compaction.round,
+            jobs=self._jobs,
+            note=self._note,
+        )
 
     def _make_copies(self, peers: Peers, server: RpcServer) -> ChunkReplicator:
         return ChunkReplicator(
@@ -128,6 +152,7 @@ class StorageServices:
             refresh=self._refresh,
             is_alive=self._is_live,
             check_copy=self._check_copy,
+            room=Room(self._measure_room, lambda: self.chunks.statistics().stored_bytes),
         )
 
     def _make_uploads(self, peers: Peers, server: RpcServer, *, is_first_start: bool) -> Uploads:
@@ -236,6 +261,7 @@ class StorageServices:
                     self._checks.run,
                     self._compaction.run,
                     self.reclaim.run,
+                    self._evictor.run,
                 ):
                     nursery.start_soon(retry_while_full, task)
                 task_status.started()
@@ -324,7 +350,20 @@ class StorageServices:
             self._check_copy()
         except FreecloudError:
             return 0
-        return max(0, self._free_bytes() - RESERVE_BYTES)
+        return 0 if self.copies.room.refused() is CopyKind.REQUIRED else self._measure_room()
+
+    def _measure_room(self) -> int:
+        """Return the free space of the chunks' disk, less what they must leave free. It is not cached."""
+        with suppress(OSError):  # the disk has gone, which the chunk store reports
+            kept_bytes = max(RESERVE_BYTES, spared_bytes(self._home.chunks, self._limits)) + MARGIN_BYTES
+            self._last_room_bytes = shutil.disk_usage(self._home.chunks).free - kept_bytes
+        return self._last_room_bytes
+
+    def _refused_by(self, node_id: NodeId) -> CopyKind | None:
+        if node_id == self._me:
+            return self.copies.room.refused()
+        view = self._gossip.view().get(node_id)
+        return None if view is None or view.record is None else refused_in(view.record.conditions)
 
     def _is_down(self, node_id: NodeId) -> bool:
         """Check whether gossip has declared a node down, or doubts it while the mesh has no leader."""

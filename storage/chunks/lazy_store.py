@@ -23,6 +23,7 @@ class LazyChunkStore:
         self._folder = folder
         self._opening = threading.Lock()
         self._store: ChunkStore | None = None
+        self._first_generation = 0  # of a new chunk; above that of every copy that was given up
 
     def put(self, name: bytes, ciphertext: bytes, *, is_verified: bool = False, defer_sync: bool = False) -> None:
         """Store a chunk durably. An existing chunk gets a new generation, which restarts its grace period in garbage
@@ -31,7 +32,7 @@ class LazyChunkStore:
         Raises as `ChunkStore.put`.
         """
         store = self._opened()
-        generation = store.has((name,)).get(name, -1) + 1
+        generation = self._next_generation(store.has((name,)), name)
         store.put(name, ciphertext, generation=generation, is_verified=is_verified, defer_sync=defer_sync)
 
     def put_many(self, chunks: Sequence[tuple[bytes, bytes]]) -> list[FreecloudError | None]:
@@ -42,7 +43,11 @@ class LazyChunkStore:
         """
         store = self._opened()
         known = store.has([name for name, _ in chunks])
-        return [*store.put_many([NewChunk(name, ciphertext, known.get(name, -1) + 1) for name, ciphertext in chunks])]
+        new = [NewChunk(name, ciphertext, self._next_generation(known, name)) for name, ciphertext in chunks]
+        return [*store.put_many(new)]
+
+    def _next_generation(self, known: Mapping[bytes, int], name: bytes) -> int:
+        return known[name] + 1 if name in known else self._first_generation
 
     def renew(self, name: bytes) -> None:
         """Verify a chunk and give it a new generation. Raises as `get` and `put`."""
@@ -86,6 +91,12 @@ class LazyChunkStore:
     def delete(self, name: bytes, *, generation: int | None = None) -> bool:
         store = self._opened_if_used()
         return store is not None and store.delete(name, generation=generation)
+
+    def give_up(self, name: bytes, *, generation: int) -> bool:
+        """Like `delete`, for a chunk that may be stored again while another task remembers its generation."""
+        with self._opening:
+            self._first_generation = max(self._first_generation, generation + 1)
+        return self.delete(name, generation=generation)
 
     def names(self, *, after: bytes = b"", last: bytes = b"") -> Iterator[bytes]:
         store = self._opened_if_used()

@@ -53,6 +53,7 @@ class BucketFacts:
     key_counts: KeyCounts
     old_versions: int
     settings: BucketSettings
+    min_copies: int  # 1 if an upload may have one copy when there is no room for two; otherwise 2
 
 
 class Buckets:
@@ -106,7 +107,9 @@ class Buckets:
 
     def set(self, bucket: BucketFacts) -> None:
         """Store a bucket's quota and settings."""
-        record = BucketRecord(bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, ())
+        record = BucketRecord(
+            bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, (), bucket.min_copies
+        )
         settings = b"" if bucket.settings == UNSET else INDEX.encode(bucket.settings)
         self._state.run(_SET, (INDEX.encode(record), settings, bucket.number))
         self._cache.pop(bucket.name, None)
@@ -131,6 +134,7 @@ class Buckets:
             counted(bucket.key_counts, removed, inserted),
             bucket.old_versions + (inserted is not None) - (removed is not None) - objects,
             bucket.settings,
+            bucket.min_copies,
         )
 
     def count_parts(
@@ -181,6 +185,7 @@ def _facts(row: tuple[Value, ...]) -> BucketFacts:
         unpack_counts(key_counts),
         old_versions,
         decode_record(settings, BucketSettings) if settings else UNSET,
+        record.min_copies,
     )
 
 

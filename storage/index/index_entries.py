@@ -124,6 +124,7 @@ class ChangeBucket:
     versioning: Versioning | None = None
     expiry: tuple[Expiry, ...] | None = None  # replaces all rules
     expiry_rule: Expiry | None = None  # see `index_expiry.with_rule`
+    min_copies: int | None = None
 
 
 @FILES.message("files.expire")
@@ -409,6 +410,7 @@ class BucketRecord:
     created_ms: int
     quota_bytes: int
     objects: tuple[StoredObject, ...]  # by key
+    min_copies: int = added(31, 2)
 
 
 def decode_record[T](record: object, expected: type[T], codec: Codec = INDEX) -> T:

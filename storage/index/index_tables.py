@@ -245,6 +245,8 @@ class IndexTables(IndexReader):
             return no_bucket(change.name)
         if change.quota_bytes is not None and (why := quota_problem(change.quota_bytes)):
             return usage("no bucket can have this quota", why)
+        if change.min_copies not in (None, 1, 2):
+            return usage("no bucket can have this min_copies", "it must be 1 or 2")
         if change.versioning is Versioning.NEVER:
             return invalid_versioning()
         expiry = with_rule(bucket.settings.expiry if change.expiry is None else change.expiry, change.expiry_rule)
@@ -252,7 +254,8 @@ class IndexTables(IndexReader):
             return usage("no bucket can have this expiry", why)
         settings = replace(bucket.settings, versioning=change.versioning or bucket.settings.versioning, expiry=expiry)
         quota_bytes = bucket.quota_bytes if change.quota_bytes is None else change.quota_bytes
-        self._buckets.set(replace(bucket, quota_bytes=quota_bytes, settings=settings))
+        min_copies = change.min_copies or bucket.min_copies
+        self._buckets.set(replace(bucket, quota_bytes=quota_bytes, settings=settings, min_copies=min_copies))
         return done(bucket.name)
 
     def _put(self, change: PutObject, context: Context) -> Result:

@@ -35,6 +35,7 @@ from storage.replication.chunk_calls import FETCH, VERIFY, FetchChunk
 from storage.replication.hedged_fetch import fetch_hedged
 from storage.replication.placement import WRITE_QUORUM, ChunkPlacement
 from storage.replication.replicator import ChunkReplicator
+from storage.replication.room import CopyKind, is_no_room
 from storage.replication.untrusted_calls import UNTRUSTED_HAS, ChunkNameList
 
 EVERY_S = 6 * 3600.0
@@ -69,9 +70,13 @@ class Count:
     untrusted: set[NodeId]  # untrusted nodes that have not failed a request
     part_time: set[NodeId]  # that are awake, and have not failed to answer
     only_part_time: set[bytes] = field(default_factory=set)  # chunks of this batch that were found only there
+    may_be_single: set[bytes] = field(default_factory=set)  # chunks of this batch whose bucket allows one copy
+    full: dict[NodeId, CopyKind] = field(default_factory=dict)  # the most important kind that each had no room for
+    one_copy_buckets: set[str] = field(default_factory=set)  # the buckets that allow one copy
     objects: int = 0
     chunks: int = 0
     short: int = 0  # chunks with fewer copies than possible on the responsive nodes
+    single: int = 0  # those of them with one copy
     lost: int = 0  # objects that need a chunk which none of those has
     named: list[Owner] = field(default_factory=list)  # the first of these
     unlisted: int = 0  # other objects, whose list of chunks could not be read this time
@@ -95,6 +100,8 @@ class RemovalCheck:
 
     left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
     relies_on: set[NodeId] = field(default_factory=set)  # none of them may be removed before it
+    full: set[NodeId] = field(default_factory=set)  # nodes that had no room for a required copy
+    needs_drain: bool = False  # until then it may get only copies, and other nodes may evict theirs on its account
 
 
 Counted = Callable[[Count, Mapping[bytes, set[NodeId]]], Awaitable[None]]
@@ -170,7 +177,9 @@ class ReplicaAudit:
             Count(set(self._alive()), stale, readers, set(self._untrusted()), set(self._part_time())),
             list[tuple[Owner, bytes | None]](),
         )
-        total = sum(bucket.objects + bucket.old_versions for bucket in self._files.buckets())
+        buckets = self._files.buckets()
+        total = sum(bucket.objects + bucket.old_versions for bucket in buckets)
+        count.one_copy_buckets = {bucket.name for bucket in buckets if bucket.min_copies < WRITE_QUORUM}
         with self._jobs.running("files.census", "checking the copies of all files", total) as job:
             for opened in self._files.indexes.each():
                 async for page in pages_of(opened):
@@ -212,7 +221,8 @@ class ReplicaAudit:
             if count.stale and member in count.answering:
                 raise UnavailableError("cannot list all files", why=f"index group {count.stale[0]} has no quorum")
             check.left += count.unlisted
-            if not (check.left or count.stale):
+            check.full = {node_id for node_id, kind in count.full.items() if kind is CopyKind.REQUIRED}
+            if not (check.left or check.needs_drain or count.stale or count.one_copy_buckets):
                 self._removal_checks[member] = check, trio.current_time() + REMOVAL_CHECK_VALID_S
             return check
 
@@ -220,10 +230,17 @@ class ReplicaAudit:
         self, member: NodeId, check: RemovalCheck, count: Count, held: Mapping[bytes, set[NodeId]]
     ) -> None:
         others = set(self._alive()) - {member}
-        staying = others.intersection(each.node_id for each in self._placement().others) or others
+        in_service = {each.node_id for each in self._placement().others}
+        staying = others & in_service or others
+        if member in in_service and member in count.answering:
+            is_short = bool(held) and any(self._replicator.refused_by(each) is not None for each in staying)
+            check.needs_drain |= is_short or bool(count.one_copy_buckets)
+        if check.needs_drain:
+            return
         for name, holding in held.items():
             if member in holding:
-                check.left += not await self._spread(name, holding, staying, count.answering)
+                is_spare = member in in_service  # another node would evict a copy to make room for this one
+                check.left += not await self._spread(name, holding, staying, count, is_spare=is_spare)
             elif member in count.part_time:
                 check.left += not holding and name in count.only_part_time
             elif member not in count.answering:
@@ -234,23 +251,40 @@ class ReplicaAudit:
         name: bytes,
         holding: set[NodeId],
         others: set[NodeId],
-        answering: set[NodeId],
+        count: Count,
         untrusted: Sequence[NodeId] = (),
         ciphertext: bytes | None = None,
+        *,
+        is_spare: bool = False,
     ) -> bool:
-        """Copy a chunk until enough of `others` have it, and return whether they do. Updates `holding`."""
-        wanted = max(1, min(WRITE_QUORUM, len(others))) - len(holding & others)
-        if wanted <= 0:
-            return True
-        deadline, lacking = trio.current_time() + SEND_S, (others & answering) - holding
-        ciphertext = ciphertext or await fetch_hedged(self._peers, name, sorted(holding), untrusted, deadline=deadline)
+        """Copy a chunk until enough of `others` have it, and return whether they do. Updates `holding`.
+
+        One copy is enough if the chunk's bucket allows that and a node has no room for the second. With `is_spare`, the
+        copies are sent as third ones.
+        """
+        wanted, may_be_single = max(1, min(WRITE_QUORUM, len(others))), name in count.may_be_single
+        deadline, lacking = trio.current_time() + SEND_S, (others & count.answering) - holding
         for node_id in dict.fromkeys([*self._placement().order(name), *sorted(lacking)]):
-            if ciphertext is not None and wanted and node_id in lacking:
-                with suppress(FreecloudError):  # try the next node; the caller counts a chunk that none accepts
-                    await self._replicator.store_on(node_id, name, ciphertext, deadline=deadline)
-                    holding.add(node_id)
-                    wanted -= 1
-        return not wanted
+            kind = CopyKind.SECOND if may_be_single and holding & others else CopyKind.REQUIRED
+            if is_spare:
+                kind = CopyKind.THIRD
+            if len(holding & others) >= wanted or node_id not in lacking or kind.is_covered_by(count.full.get(node_id)):
+                continue
+            ciphertext = ciphertext or await fetch_hedged(
+                self._peers, name, sorted(holding), untrusted, deadline=deadline
+            )
+            if ciphertext is None:
+                break
+            try:
+                await self._replicator.store_on(node_id, name, ciphertext, deadline=deadline, kind=kind)
+            except FreecloudError as error:  # try the next node; the caller counts a chunk that none accepts
+                if is_no_room(error):
+                    count.full[node_id] = kind
+            else:
+                holding.add(node_id)
+        if may_be_single and not lacking.isdisjoint(count.full):
+            wanted = 1
+        return len(holding & others) >= wanted
 
     async def _add(
         self,
@@ -287,6 +321,7 @@ class ReplicaAudit:
         await self._ask(few, held, count.answering)
         await self._read(held, count)
         count.only_part_time.clear()
+        count.may_be_single = {name for (bucket, _, _), name in waiting if name and bucket in count.one_copy_buckets}
         for node_id in sorted(count.part_time):
             if names := [name for name, holding in held.items() if not holding]:
                 await self._restore_from_part_time(node_id, names, held, count)
@@ -302,6 +337,7 @@ class ReplicaAudit:
                 count.lose(owner)
             elif len(held[name]) < copies:
                 count.short += 1
+                count.single += len(held[name]) == 1
         waiting.clear()
         if counted is not None:
             await counted(count, held)
@@ -366,9 +402,7 @@ class ReplicaAudit:
                         await self._peers.call(node_id, FETCH, FetchChunk(name), deadline=deadline)
                     ).ciphertext
                     if name_of(ciphertext) == name:
-                        await self._spread(
-                            name, held[name], set(count.answering), count.answering, ciphertext=ciphertext
-                        )
+                        await self._spread(name, held[name], set(count.answering), count, ciphertext=ciphertext)
                         count.returned += bool(held[name])
                         count.only_part_time.add(name)
         except FreecloudError:
@@ -387,7 +421,7 @@ class ReplicaAudit:
             return
         for name in compress(names, response.held):
             deadline = trio.current_time() + SEND_S
-            await self._spread(name, held[name], set(count.answering), count.answering, (untrusted_node,))
+            await self._spread(name, held[name], set(count.answering), count, (untrusted_node,))
             count.rescued += bool(held[name])
             if trio.current_time() >= deadline:
                 return
@@ -402,7 +436,7 @@ class ReplicaAudit:
         async def restore() -> None:
             for name in names:
                 if ciphertext := await outside(name, trio.current_time() + SEND_S, count.silent_remotes):
-                    await self._spread(name, held[name], set(count.answering), count.answering, ciphertext=ciphertext)
+                    await self._spread(name, held[name], set(count.answering), count, ciphertext=ciphertext)
                     count.restored += bool(held[name])
 
         async with trio.open_nursery() as nursery:

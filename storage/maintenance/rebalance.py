@@ -3,6 +3,9 @@
 Partitions with the fewest live replicas go first. A few chunks are fetched at a time, from whichever replica responds
 first, so a joining node spreads its load. Concurrent writes are not missed: writers also send to incoming replicas, and
 a replica that has listed its chunks rejects writers that use an older layout.
+
+A node that has no room for third copies skips the remaining chunks. Their old holders keep them, and repair then sends
+those that have no second copy.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.placement import partition_of_chunk
 from storage.replication.replicator import ChunkReplicator
+from storage.replication.room import CopyKind
 from storage.replication.throttle import Throttle
 
 BATCH = 32
@@ -185,6 +189,8 @@ class PartitionMover:
 
         async def fetch_some() -> None:
             for name in waiting:
+                if not self._replicator.room.takes(CopyKind.THIRD):
+                    return
                 if partition_of_chunk(name) not in failed and not await self._fetch(name):
                     failed.add(partition_of_chunk(name))
 

@@ -5,6 +5,9 @@ have a chunk, the first in the layout sends it to those that lack it. Whole part
 (`storage.maintenance.rebalance`). A surplus copy, left by a partition move or a handoff, is deleted only after all
 assigned replicas agree on the placement and have just verified their copies.
 
+If a replica has no room, the copy goes to any node that has. If none has, the chunk is counted in `shortfall`, and
+tried again when the nodes report more room.
+
 A part-time node's copies are never surplus. It sends one only if no replica has the chunk and the index still needs it.
 """
 
@@ -22,16 +25,19 @@ import trio
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
+from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.shortfall import Shortfall
 from storage.objects.bloom import ReferencedChunks
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 from storage.replication.chunk_calls import OUTDATED
-from storage.replication.placement import ChunkPlacement
+from storage.replication.placement import WRITE_QUORUM, ChunkPlacement
 from storage.replication.replicator import ChunkReplicator
+from storage.replication.room import CopyKind, is_no_room
 from storage.replication.throttle import Throttle
 
 SCAN_EVERY_S = 600.0
@@ -61,12 +67,24 @@ they must then be repaired even if no later sweep could read the index.
 SWEEP_PAUSE_FACTOR = 20
 """The least pause before `repair` triggers another sweep, as a multiple of the last sweep's duration."""
 
+SHORT_PAUSE_FACTOR = 50
+"""While room is short, a change of the files causes a scan after this many times the duration of the last one."""
+
 DEFERRED_MAX = 16 * 1024
 """The most chunks that wait, because they still have two copies, until those with one copy are repaired."""
 
 BATCH = 512
 REQUEST_S = 10.0
 SEND_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Gap:
+    """A chunk whose missing copies this node sends."""
+
+    name: bytes
+    holders: Sequence[NodeId]
+    lacking: Sequence[NodeId]  # holders; one that did not answer is assumed to have the chunk
 
 
 class RepairWorker:
@@ -127,15 +145,30 @@ class RepairWorker:
         self._has_seen_all = True  # in this round
         self._referenced: ReferencedChunks | tuple[()] | None = None  # in this round, on a part-time node
         self._sent, self._sending_s = 0, 0.0  # in this round, and how long that took
+        self._full: dict[NodeId, CopyKind] = {}  # the most important kind that each had no room for in this round
+        self._may_be_single: ReferencedChunks | tuple[()] | None = None  # in this round
+        self._is_certain = True  # this round has asked all holders about all chunks that may be needed
+        self._found, self._shortfall = Shortfall(), Shortfall()  # in this round, and in the last one
+        self._only_copies_seen = 0  # `ChunkReplicator.only_copies` when the last round began
+        self._unplaced: Counter[NodeId] = Counter()  # required copies without room, in this round
+        self._was_unplaced: Counter[NodeId] = Counter()  # the same in the last one
+
+    def shortfall(self) -> Shortfall:
+        """Count the chunks that lack copies for lack of room, including the only copies since the last scan."""
+        recent = self._replicator.only_copies - self._only_copies_seen
+        return Shortfall(self._shortfall.one_copy + recent, self._shortfall.two_copies)
 
     def missing_copies(self) -> Counter[NodeId]:
-        """Count, by node, the missing copies that this node has found and not yet sent."""
+        """Count, by node, the missing copies that this node has found and not yet sent.
+
+        A copy without room counts only if its bucket requires it.
+        """
         waiting = Counter(node_id for lacking in self._deferred.values() for node_id in lacking)
-        return (waiting + self._refused) | self._stuck
+        return (waiting + self._refused + self._unplaced) | (self._stuck + self._was_unplaced)
 
     def left_s(self) -> float | None:
         """Estimate the remaining time from the rate so far. Return None if there is no rate yet, or a node refuses."""
-        if self._stuck or self._refused or (self._deferred and not self._sent):
+        if self._stuck or self._refused or self._was_unplaced or (self._deferred and not self._sent):
             return None
         if self._sent and not self._has_seen_all:
             return None  # more missing copies may be found
@@ -150,28 +183,51 @@ class RepairWorker:
         seen, due, pause_s = -1, 0.0, RETRY_S
         sweep_at = trio.current_time() + SWEEP_EVERY_S
         present, paused_until = self._present(), 0.0
+        room, contents, recount_at = self._refusals(), None, 0.0
         while True:
             placement, now = self._placement(), trio.current_time()
             before, present = present, self._present()
-            if present - before:
+            room_before, room = room, self._refusals()
+            is_short = self._is_short()
+            is_outdated = is_short and now >= recount_at and self._contents() != contents
+            if present - before or room != room_before or is_outdated:
                 due, pause_s = min(due, max(now + RETURN_S, paused_until)), RETRY_S / 2
             has_settled = placement.version != seen and not placement.has_moves
             if has_settled or now >= due:
                 seen, pause_s = (placement.version, RETRY_S) if has_settled else (seen, min(2 * pause_s, SCAN_EVERY_S))
+                contents = self._contents() if is_short else None
                 with suppress(NoSpace):
                     await self.repair()
                 due = trio.current_time() + (RETRY_S if self._stuck else pause_s)
                 paused_until = now + RETURN_PAUSE_FACTOR * (trio.current_time() - now)
+                recount_at = now + max(RETRY_S, SHORT_PAUSE_FACTOR * (trio.current_time() - now))
             if now >= sweep_at:
                 with suppress(NoSpace):
                     await self.sweep()
                 sweep_at = trio.current_time() + SWEEP_EVERY_S
-            await self._wait(min(due, sweep_at))
+            await self._wait(min(due, sweep_at, trio.current_time() + RETRY_S if self._is_short() else inf))
+
+    def _refusals(self) -> dict[NodeId, CopyKind]:
+        """Return the other nodes that are short of room, each with the most important kind of copy that it refuses."""
+        others = [each.node_id for each in self._placement().others if each.node_id != self._me]
+        return {node_id: kind for node_id in others if (kind := self._replicator.refused_by(node_id)) is not None}
+
+    def _is_short(self) -> bool:
+        return bool(self._refusals()) or self.shortfall() != Shortfall()
+
+    def _contents(self) -> object:
+        """Return a value that changes when files are stored or removed, or a bucket's settings change."""
+        return self._store.statistics().chunks, self._files.indexes.available_buckets()
 
     # --- copies -----------------------------------------------------------------------------------------------
 
     async def repair(self) -> int:
         """Check all local chunks once, and return how many copies are still missing."""
+        if self._is_short():
+            await self.sweep()  # the room that removed files have left must not be filled with their chunks again
+        only_copies = self._replicator.only_copies
+        self._full, self._may_be_single, self._is_certain = self._refusals(), None, True
+        self._found, self._unplaced = Shortfall(), Counter()
         self._refusing.clear()
         self._deferred.clear()
         self._has_seen_all, self._referenced = False, None
@@ -190,7 +246,15 @@ class RepairWorker:
         if self._sent:
             self._note("files.repaired", f"{self._sent} missing copies were restored")
         self._stuck, self._referenced = self._refused, None
-        return self._stuck.total()
+        self._was_unplaced, self._may_be_single = self._unplaced, None
+        if self._is_certain:
+            self._shortfall, self._only_copies_seen = self._found, only_copies
+        else:
+            known = Shortfall(
+                self._shortfall.one_copy + only_copies - self._only_copies_seen, self._shortfall.two_copies
+            )
+            self._shortfall, self._only_copies_seen = self._found.at_least(known), only_copies
+        return self._stuck.total() + self._unplaced.total()
 
     async def _repair(self, names: Sequence[bytes], *, may_defer: bool) -> None:
         """Send these chunks to the holders that lack them, and delete the local copies that are surplus."""
@@ -198,12 +262,11 @@ class RepairWorker:
         # A node that was down for long is not in the table until the mesh sees it again, and keeps its chunks.
         is_part_time = self._me in placement.part_time
         is_known = placement.table is not None and self._me in placement.table.nodes and not is_part_time
-        wanted = {
-            name: tuple(each for each in placement.holders(name) if each not in placement.part_time) for name in names
-        }
+        wanted = {name: placement.repair_targets(name) for name in names}
         # A chunk that is stored or verified here meanwhile gets a higher generation, which protects it.
         local = await trio.to_thread.run_sync(self._store.has, names)
         held, agreed = await self._query_holders(wanted)
+        gaps: list[_Gap] = []
         for name, nodes in wanted.items():
             lacking = [node_id for node_id in nodes if node_id != self._me and held.get((node_id, name)) is False]
             holding = [node_id for node_id in nodes if node_id == self._me or held.get((node_id, name))]
@@ -211,18 +274,22 @@ class RepairWorker:
             if not is_sender and (self._me in nodes or placement.is_moving(name) or not is_known):
                 continue  # it belongs here, may be assigned here, or may be needed by a move
             if await (self._is_unreferenced(name) if is_part_time else self._is_garbage(name, local.get(name))):
+                self._is_certain &= is_part_time or not self._may_be_claimed(name)
                 continue  # repairing garbage would keep it alive forever
-            if is_sender and may_defer and len({self._me, *holding}) > 1:
+            if is_sender and may_defer and len({self._me, *holding}) > 1 and lacking - self._full.keys():
                 self._deferred[name] = lacking
             elif is_sender:
-                self._refused.update(await self._send(name, lacking))
-                self._deferred.pop(name, None)
+                gaps.append(_Gap(name, nodes, lacking))
             elif len(holding) == COPIES and agreed.issuperset(nodes):
                 are_verified = await self._replicator.verify_on(name, nodes, deadline=trio.current_time() + REQUEST_S)
                 if are_verified and name in local and self._may_drop(name, placement.version):
                     with suppress(NoSpace):  # a later round deletes it; the deferred chunks must not be held up
-                        await trio.to_thread.run_sync(partial(self._store.delete, name, generation=local[name]))
-                        self._unreferenced.pop(name, None)  # its generations restart if it is stored again
+                        await trio.to_thread.run_sync(partial(self._store.give_up, name, generation=local[name]))
+        await self._close_gaps(gaps, placement)
+
+    def _may_be_claimed(self, name: bytes) -> bool:
+        """Return whether an upload that was running at the last sweep may still commit an unreferenced chunk."""
+        return name in self._unreferenced and self._unreferenced[name][1] >= self._sure_until
 
     def _may_drop(self, name: bytes, version: int) -> bool:
         placement = self._placement()
@@ -267,6 +334,7 @@ class RepairWorker:
             try:
                 response = await self._replicator.query(node_id, names, deadline=trio.current_time() + REQUEST_S)
             except FreecloudError:
+                self._is_certain = False
                 return  # it may have them; a node that stays silent is removed from the layout
             held.update({(node_id, name): has for name, has in zip(names, response.held, strict=False)})
             if response.agrees:
@@ -277,27 +345,75 @@ class RepairWorker:
                 nursery.start_soon(ask, node_id, names)
         return held, agreed
 
-    async def _send(self, name: bytes, nodes: Sequence[NodeId]) -> set[NodeId]:
-        """Send a local chunk to these nodes, and return those that did not store it."""
-        began, lacking = trio.current_time(), set(nodes)
+    async def _close_gaps(self, gaps: Sequence[_Gap], placement: ChunkPlacement) -> None:
+        """Send the missing copies. The other nodes are asked first, because they may have taken some as handoffs."""
+        others = {each.node_id for each in placement.others} - {self._me}
+        asked = {node_id for gap in gaps for node_id in others.difference(gap.holders)}
+        held = await self._replicator.locate([gap.name for gap in gaps], sorted(asked)) if asked else {}
+        for gap in gaps:
+            having = {self._me, *gap.holders}.difference(gap.lacking, placement.part_time)
+            having.update(node_id for node_id in held if gap.name in held[node_id])
+            handoffs = [node_id for node_id in placement.handoff_nodes(gap.name) if node_id in held]
+            await self._close_gap(gap, having, [each for each in handoffs if each not in (*having, *gap.holders)])
+            self._deferred.pop(gap.name, None)
+
+    async def _close_gap(self, gap: _Gap, having: set[NodeId], handoffs: Sequence[NodeId]) -> None:
+        """Send a chunk to the holders that lack it, and to handoff nodes in place of those that have no room."""
+        full, waiting = [], 0
+        for node_id in gap.lacking:
+            kind = await self._kind_of(gap.name, len(having))
+            if await self._send(gap.name, node_id, kind):
+                having.add(node_id)
+            elif kind.is_covered_by(self._full.get(node_id)):
+                full.append(node_id)
+            else:
+                self._refused[node_id] += 1
+                waiting += 1
+        if not full:
+            return
+        for node_id in handoffs:
+            is_wanted = len(having) + waiting < len(gap.holders)
+            if is_wanted and await self._send(gap.name, node_id, await self._kind_of(gap.name, len(having))):
+                having.add(node_id)
+        if len(having) + waiting < len(gap.holders):
+            self._found = self._found.with_chunk(len(having))
+            if await self._kind_of(gap.name, len(having)) is CopyKind.REQUIRED:
+                self._unplaced[full[0]] += 1
+
+    async def _kind_of(self, name: bytes, copies: int) -> CopyKind:
+        """Return the kind of the next copy of a chunk that has so many."""
+        if copies >= WRITE_QUORUM:
+            return CopyKind.THIRD
+        if not copies or not (self._full or self._is_short()):
+            return CopyKind.REQUIRED  # with enough room the kinds are treated alike, so the index need not be read
+        if self._may_be_single is None:
+            try:
+                self._may_be_single = await self._files.chunks_allowing_one_copy()
+            except FreecloudError:
+                self._may_be_single = ()  # all second copies are required in this round
+        return CopyKind.SECOND if name in self._may_be_single else CopyKind.REQUIRED
+
+    async def _send(self, name: bytes, node_id: NodeId, kind: CopyKind) -> bool:
+        """Send a local chunk to a node, and return whether it has stored it."""
+        if node_id in self._refusing or kind.is_covered_by(self._full.get(node_id)):
+            return False
+        began = trio.current_time()
         try:
             ciphertext = await trio.to_thread.run_sync(self._store.get, name)
         except MissingError, DamagedError:
-            return lacking  # another holder sends it
-        for node_id in nodes:
-            if node_id in self._refusing:
-                continue
-            try:
-                await self._replicator.store_on(node_id, name, ciphertext, deadline=trio.current_time() + SEND_S)
-            except FreecloudError as error:
-                if error.stable_code != OUTDATED:
-                    self._refusing.add(node_id)
-                continue
-            lacking.remove(node_id)
-            await self._throttle.pay(len(ciphertext))
-        self._sent += len(nodes) - len(lacking)
+            return False  # another holder sends it
+        try:
+            await self._replicator.store_on(node_id, name, ciphertext, deadline=began + SEND_S, kind=kind)
+        except FreecloudError as error:
+            if is_no_room(error):
+                self._full[node_id] = kind
+            elif error.stable_code != OUTDATED:
+                self._refusing.add(node_id)
+            return False
+        await self._throttle.pay(len(ciphertext))
+        self._sent += 1
         self._sending_s += trio.current_time() - began
-        return lacking
+        return True
 
     # --- garbage ----------------------------------------------------------------------------------------------
 

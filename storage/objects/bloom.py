@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 import struct
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -67,6 +67,10 @@ class ReferencedChunks:
         return True
 
 
+def chunks_estimate(buckets: Iterable[BucketFacts]) -> int:
+    return sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
+
+
 async def needed_by(
     buckets: Sequence[BucketFacts],
     indexes: Iterable[Opened],
@@ -79,8 +83,7 @@ async def needed_by(
         indexes: The indexes that hold them.
         listed: Yields the chunks of an object whose chunk list is not in the index.
     """
-    about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
-    needed = ReferencedChunks(about, random.Random())
+    needed = ReferencedChunks(chunks_estimate(buckets), random.Random())
     for opened in indexes:
         await _add_all(needed, opened, listed)
     return needed
@@ -102,7 +105,7 @@ async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tu
         yield parts
 
 
-async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Version]]]:
+async def pages_of(opened: Opened) -> AsyncGenerator[list[tuple[BucketFacts, Version]]]:
     """Yield pages of an index's parts of incomplete uploads, and then of all its versions.
 
     Parts come first because completing an upload moves their chunks to an object: a part that is gone by the time the

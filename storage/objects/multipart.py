@@ -154,7 +154,7 @@ class Multipart:
 
         async def write(key: BucketKey) -> Written:
             checked = within_quota(stream, bucket, replaced, part.size_bytes)
-            written = await self._files.write_chunks(checked, key.cipher(), part.size_bytes)
+            written = await self._files.write_chunks(bucket, checked, key.cipher(), part.size_bytes)
             self._files.written_bytes += written.content.size_bytes
             return written
 
@@ -222,7 +222,8 @@ class Multipart:
         async def write(key: BucketKey) -> Written:
             nonlocal revision
             if _can_join(contents, key):
-                return Written(await self._files.objects.join(contents, key.cipher()), etag)
+                joined = await self._files.objects.join(contents, key.cipher(), min_copies=bucket.min_copies)
+                return Written(joined, etag)
             revision = ANY_REVISION  # the object has chunks of its own
             return await self._rewrite(bucket, contents, key)
 
@@ -271,7 +272,7 @@ class Multipart:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(read)
                 size_bytes = sum(content.size_bytes for content in contents)
-                written = await self._files.write_chunks(receive, key.cipher(), size_bytes)
+                written = await self._files.write_chunks(bucket, receive, key.cipher(), size_bytes)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return written
@@ -291,7 +292,9 @@ class Multipart:
 
         async def write(key: BucketKey) -> Written:
             old = self._files.keyring.for_decryption(bucket, content.generation)
-            return await self._files.objects.rewrite(content, old.cipher(), key.cipher(), pause_factor=pause_factor)
+            return await self._files.objects.rewrite(
+                content, old.cipher(), key.cipher(), pause_factor=pause_factor, min_copies=bucket.min_copies
+            )
 
         def make_change(_: str, now: Content) -> Change:
             return entry_for(bucket, ReencryptPart(*position, content, now))

@@ -31,6 +31,7 @@ from storage.index.content import (
 from storage.index.index_entries import INLINE, Content
 from storage.objects.cache import DecryptedChunk
 from storage.objects.reader import CHUNK_S, ChunkReader
+from storage.replication.placement import WRITE_QUORUM
 from storage.replication.replicator import ChunkReplicator
 
 WINDOW_MIN, WINDOW_MAX = 2, 8
@@ -92,11 +93,14 @@ class Objects:
         """Expire the chunk cache until cancelled."""
         await self._reader.run()
 
-    async def write(self, stream: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
+    async def write(
+        self, stream: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0, min_copies: int = WRITE_QUORUM
+    ) -> Written:
         """Store a stream as chunks. All of them are durable when this returns.
 
         Args:
             size_bytes: The total size; 0 if it is unknown.
+            min_copies: As for `ChunkReplicator.replicate`.
 
         Raises:
             UnavailableError: Too few nodes took a chunk.
@@ -106,10 +110,10 @@ class Objects:
             head = [await anext(chunks, b"")]
             if len(head[0]) == size_bytes:  # as most objects are
                 assert not await anext(chunks, b""), "nobody can send more than he has announced"
-                return await self._write_one(head[0], cipher)
-            return await self._write_many(_resumed(head, chunks), cipher)
+                return await self._write_one(head[0], cipher, min_copies)
+            return await self._write_many(_resumed(head, chunks), cipher, min_copies)
 
-    async def _write_one(self, chunk: bytes, cipher: ChunkCipher) -> Written:
+    async def _write_one(self, chunk: bytes, cipher: ChunkCipher, min_copies: int) -> Written:
         """Store an object of at most one chunk, with as few tasks as possible."""
         digest = md5()
         if not chunk:
@@ -122,17 +126,18 @@ class Objects:
         with self._transfer():
             try:
                 if self._transfers > 1:  # other transfers keep the processors busy, so save a thread call
-                    await self._store(encrypted := await self._work.run(len(chunk), hash_and_encrypt))
+                    await self._store(encrypted := await self._work.run(len(chunk), hash_and_encrypt), min_copies)
                 else:
                     async with trio.open_nursery() as nursery:
                         # Hash during the encryption, because sending the copies afterwards needs all processors.
                         nursery.start_soon(self._work.run_on_spare_cpu, len(chunk), partial(digest.update, chunk))
-                        await self._store(encrypted := await self._work.run(len(chunk), partial(cipher.encrypt, chunk)))
+                        encrypted = await self._work.run(len(chunk), partial(cipher.encrypt, chunk))
+                        await self._store(encrypted, min_copies)
             except (FreecloudError, BaseExceptionGroup) as error:
                 raise sole_error(error) from error
         return Written(Content(len(chunk), 0, pack_refs([encrypted.ref])), digest.hexdigest())
 
-    async def _write_many(self, cut: AsyncGenerator[bytes], cipher: ChunkCipher) -> Written:
+    async def _write_many(self, cut: AsyncGenerator[bytes], cipher: ChunkCipher, min_copies: int) -> Written:
         digest = md5()
         size = 0
         unread, read = trio.open_memory_channel[bytes](0)
@@ -154,13 +159,19 @@ class Objects:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(hash_chunks)
-                refs = await self._store_all(chunks(), cipher)
+                refs = await self._store_all(chunks(), cipher, min_copies)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
-        return Written(await self._listed(size, 0, refs, cipher), digest.hexdigest())
+        return Written(await self._listed(size, 0, refs, cipher, min_copies), digest.hexdigest())
 
     async def rewrite(
-        self, content: Content, old: ChunkCipher, new: ChunkCipher, *, pause_factor: float = 0.0
+        self,
+        content: Content,
+        old: ChunkCipher,
+        new: ChunkCipher,
+        *,
+        pause_factor: float = 0.0,
+        min_copies: int = WRITE_QUORUM,
     ) -> Written:
         """Re-encrypt an object's bytes with another key, a few chunks at a time.
 
@@ -191,12 +202,14 @@ class Objects:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(read)
                 async with aclosing(paced()) as stream:
-                    written = await self.write(stream, new, size_bytes=content.size_bytes)
+                    written = await self.write(stream, new, size_bytes=content.size_bytes, min_copies=min_copies)
         except (FreecloudError, BaseExceptionGroup) as error:
             raise sole_error(error) from error
         return written
 
-    async def join(self, contents: Sequence[Content], cipher: ChunkCipher) -> Content:
+    async def join(
+        self, contents: Sequence[Content], cipher: ChunkCipher, *, min_copies: int = WRITE_QUORUM
+    ) -> Content:
         """List the chunks of these contents as one object, without reading or writing their bytes.
 
         All of them must be in chunks under this key, and all but the last must be a whole number of chunks long.
@@ -218,26 +231,27 @@ class Objects:
 
         if size <= INLINE_REFS_MAX * span_bytes(0):
             return Content(size, 0, b"".join([content.refs for content in contents]))
-        return await self._listed(size, 1, await self._store_all(lists(), cipher), cipher)
+        return await self._listed(size, 1, await self._store_all(lists(), cipher, min_copies), cipher, min_copies)
 
-    async def _listed(self, size_bytes: int, depth: int, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> Content:
+    async def _listed(
+        self, size_bytes: int, depth: int, refs: Sequence[ChunkRef], cipher: ChunkCipher, min_copies: int
+    ) -> Content:
         """Store references in lists, level by level, until the rest is short enough for the index."""
         while len(refs) > INLINE_REFS_MAX:
-            refs, depth = await self._store_all(_lists_of(refs), cipher), depth + 1
+            refs, depth = await self._store_all(_lists_of(refs), cipher, min_copies), depth + 1
         return Content(size_bytes, depth, pack_refs(refs))
 
-    async def replicate(self, content: Content, cipher: ChunkCipher) -> None:
+    async def replicate(self, content: Content, cipher: ChunkCipher, *, min_copies: int = WRITE_QUORUM) -> None:
         """Store each chunk of an object again, on as many nodes as are required now. Raises as `read` and `write`."""
         async for ref in self.refs_of(content, cipher):
             deadline = trio.current_time() + CHUNK_S
-            await self._replicator.replicate(
-                ref.name, await self._replicator.fetch(ref.name, deadline=deadline), deadline=deadline
-            )
+            ciphertext = await self._replicator.fetch(ref.name, deadline=deadline)
+            await self._replicator.replicate(ref.name, ciphertext, deadline=deadline, min_copies=min_copies)
 
-    async def renew(self, content: Content, cipher: ChunkCipher) -> None:
+    async def renew(self, content: Content, cipher: ChunkCipher, *, min_copies: int = WRITE_QUORUM) -> None:
         """Protect each chunk of an object from garbage collection as if it were new. Raises as `replicate`."""
         async for ref in self.refs_of(content, cipher):
-            await self._replicator.renew(ref.name, deadline=trio.current_time() + CHUNK_S)
+            await self._replicator.renew(ref.name, deadline=trio.current_time() + CHUNK_S, min_copies=min_copies)
 
     @contextmanager
     def _transfer(self) -> Iterator[None]:
@@ -252,11 +266,11 @@ class Objects:
         """Return how many chunks each transfer may have in flight."""
         return max(1, min(most, IN_FLIGHT_MAX // self._transfers))
 
-    async def _store_all(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_all(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher, min_copies: int) -> list[ChunkRef]:
         with self._transfer():
-            return await self._store_each(chunks, cipher)
+            return await self._store_each(chunks, cipher, min_copies)
 
-    async def _store_each(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher) -> list[ChunkRef]:
+    async def _store_each(self, chunks: AsyncGenerator[bytes], cipher: ChunkCipher, min_copies: int) -> list[ChunkRef]:
         refs: list[ChunkRef | None] = []
         window = WINDOW_MIN
         room = trio.CapacityLimiter(self._window(window))
@@ -267,7 +281,7 @@ class Objects:
             try:
                 encrypted = await self._work.run(len(chunk), partial(cipher.encrypt, chunk))
                 del chunk  # while the copies are awaited
-                await self._store(encrypted)
+                await self._store(encrypted, min_copies)
                 refs[position] = encrypted.ref
                 window = min(WINDOW_MAX, window + 1) if trio.current_time() < slow_at else WINDOW_MIN
             finally:
@@ -288,9 +302,9 @@ class Objects:
             raise sole_error(error) from error
         return [ref for ref in refs if ref is not None]
 
-    async def _store(self, encrypted: EncryptedChunk) -> None:
+    async def _store(self, encrypted: EncryptedChunk, min_copies: int) -> None:
         await self._replicator.replicate(
-            encrypted.ref.name, encrypted.ciphertext, deadline=trio.current_time() + CHUNK_S
+            encrypted.ref.name, encrypted.ciphertext, deadline=trio.current_time() + CHUNK_S, min_copies=min_copies
         )
 
     async def read(

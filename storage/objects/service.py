@@ -10,9 +10,10 @@ that shows such a list to users leaves them out.
 
 from __future__ import annotations
 
+import random
 import secrets
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable
+from contextlib import AbstractContextManager, aclosing, suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -27,6 +28,7 @@ from mesh.errors import (
     DeadlineError,
     FreecloudError,
     MissingError,
+    NoQuorumError,
     OutcomeUnknown,
     RefusedError,
     UnavailableError,
@@ -63,11 +65,13 @@ from storage.index.index_rules import (
 )
 from storage.index.index_tables import KEYS_MAX, IndexTables
 from storage.index.indexes import FRESH_S, Indexes
-from storage.objects.bloom import ReferencedChunks, needed_by
+from storage.objects.bloom import PAGE, ReferencedChunks, chunks_estimate, needed_by, pages_of
 from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
 from storage.objects.incoming import Upload, peek, streamed, within_quota
 from storage.objects.objects import Emit, Objects, Written, encrypt_inline
 from storage.objects.uploads import UPLOAD_S_MAX, Uploads
+from storage.replication.placement import WRITE_QUORUM
+from storage.replication.write_quorum import StoreFullError, advice_for_one_copy
 
 INLINE_WEIGHT_MAX = WEIGHT_MAX // 4
 """Beyond this size of the index, small objects are stored in chunks too, to leave room for keys."""
@@ -278,7 +282,8 @@ class Files:
         elif self._fast_path_bucket(bucket_name, upload) is not None:
             whole = b"".join([data async for data in stream])
             if (bucket := self._fast_path_bucket(bucket_name, upload)) is not None:  # it may have taken long
-                with suppress(MissingError):  # else this copy knew the bucket before the one that has its name now
+                # This copy may know the bucket before the one that has its name now, or lack its new `min_copies`.
+                with suppress(MissingError, StoreFullError):
                     return await self._put_chunks(bucket, key, streamed(whole), upload, change_s)
             stream = streamed(whole)
         await self.refresh(bucket_name)
@@ -294,7 +299,9 @@ class Files:
         if self._ledger.age() > FRESH_S:  # its chunk placement may be outdated
             return None
         bucket = self._if_known(bucket_name)
-        return None if bucket is None or bucket.quota_bytes or not self.keyring.has_all(bucket) else bucket
+        if bucket is None or bucket.quota_bytes or bucket.min_copies < WRITE_QUORUM:
+            return None
+        return bucket if self.keyring.has_all(bucket) else None
 
     async def _put_chunks(
         self, bucket: BucketFacts, key: str, stream: AsyncIterable[bytes], upload: Upload, change_s: float
@@ -310,8 +317,8 @@ class Files:
                 bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
                 gone = None if bucket.settings.versioning is Versioning.ON else known
                 checked = within_quota(stream, bucket, gone, upload.size_bytes)
-                write = partial(self.write_chunks, checked, bucket_key.cipher(), upload.size_bytes)
-                written = await self._in_time(began, write)
+                write = partial(self.write_chunks, bucket, checked, bucket_key.cipher(), upload.size_bytes)
+                written = await self._in_time(bucket, began, write)
             return await self._put_written(bucket, key, written, bucket_key, upload, began=began, change_s=change_s)
 
     async def store(
@@ -330,20 +337,23 @@ class Files:
             with running.unproposed():
                 began = self._boottime()
                 bucket_key = await self.keyring.for_encryption(bucket, wait_s=change_s)
-                written = await self._in_time(began, partial(write, bucket_key))
+                written = await self._in_time(bucket, began, partial(write, bucket_key))
             entry = partial(make_change, written.etag)
             _, done = await self._commit(bucket, written.content, bucket_key, entry, began=began, change_s=change_s)
         return written.etag, done
 
-    async def write_chunks(self, stream: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int) -> Written:
+    async def write_chunks(
+        self, bucket: BucketFacts, stream: AsyncIterable[bytes], cipher: ChunkCipher, size_bytes: int
+    ) -> Written:
         """Store the chunks. If a second node joins meanwhile, also give it those that were stored with one copy."""
+        write = partial(self.objects.write, stream, cipher, size_bytes=size_bytes, min_copies=bucket.min_copies)
         if (redundancy := self.indexes.redundancy) is None:
-            return await self.objects.write(stream, cipher, size_bytes=size_bytes)
+            return await write()
         needed = redundancy.copies_needed()
         try:
-            written = await self.objects.write(stream, cipher, size_bytes=size_bytes)
+            written = await write()
             if redundancy.copies_needed() > needed:
-                await self.objects.replicate(written.content, cipher)
+                await self.objects.replicate(written.content, cipher, min_copies=bucket.min_copies)
         except UnavailableError as error:
             raise redundancy.explain(error) from None
         return written
@@ -429,7 +439,7 @@ class Files:
 
         try:
             with self._uploads.running():
-                content = await self._rewritten(stored.content, old, bucket_key, began, pause_factor)
+                content = await self._rewritten(bucket, stored.content, old, bucket_key, began, pause_factor)
                 await self._commit(bucket, content, bucket_key, make_change, began=began, change_s=change_s)
         except ConflictError, MissingError:
             return False
@@ -452,7 +462,7 @@ class Files:
         """
         content = Content(content.size_bytes, content.depth, content.refs, bucket_key.generation)
         while True:
-            stored_at = await self._renew(content, bucket_key, began)
+            stored_at = await self._renew(bucket, content, bucket_key, began)
             change, deadline = make_change(content), trio.current_time() + change_s
             try:
                 done = await self.indexes.change(
@@ -462,16 +472,22 @@ class Files:
                 if error.stable_code != OLD_KEY:
                     raise
             else:
-                await self._renew(content, bucket_key, stored_at, is_committed=True)
+                await self._renew(bucket, content, bucket_key, stored_at, is_committed=True)
                 return content, done
             old, bucket_key = (
                 bucket_key,
                 await self.keyring.for_encryption(bucket, wait_s=change_s, after=bucket_key.generation),
             )
-            content = await self._rewritten(content, old, bucket_key, began)
+            content = await self._rewritten(bucket, content, old, bucket_key, began)
 
     async def _renew(
-        self, content: Content, bucket_key: BucketKey, stored_at: float, *, is_committed: bool = False
+        self,
+        bucket: BucketFacts,
+        content: Content,
+        bucket_key: BucketKey,
+        stored_at: float,
+        *,
+        is_committed: bool = False,
     ) -> float:
         """Renew the chunks of a slow upload through a part-time node, and return when they were last stored.
 
@@ -482,7 +498,7 @@ class Files:
             return stored_at
         began = self._boottime()
         try:
-            await self.objects.renew(content, bucket_key.cipher())
+            await self.objects.renew(content, bucket_key.cipher(), min_copies=bucket.min_copies)
         except UnavailableError as error:
             if not is_committed:
                 raise
@@ -491,17 +507,27 @@ class Files:
         return began
 
     async def _rewritten(
-        self, content: Content, old: BucketKey, new: BucketKey, began: float, pause_factor: float = 0.0
+        self,
+        bucket: BucketFacts,
+        content: Content,
+        old: BucketKey,
+        new: BucketKey,
+        began: float,
+        pause_factor: float = 0.0,
     ) -> Content:
-        written = await self._in_time(
-            began, lambda: self.objects.rewrite(content, old.cipher(), new.cipher(), pause_factor=pause_factor)
-        )
+        rewrite = partial(self.objects.rewrite, pause_factor=pause_factor, min_copies=bucket.min_copies)
+        written = await self._in_time(bucket, began, partial(rewrite, content, old.cipher(), new.cipher()))
         return replace(written.content, generation=new.generation)
 
-    async def _in_time(self, began: float, write: Callable[[], Awaitable[Written]]) -> Written:
+    async def _in_time(self, bucket: BucketFacts, began: float, write: Callable[[], Awaitable[Written]]) -> Written:
         """Run `write`, failing it before garbage collection could mistake it for a failed upload."""
         with trio.move_on_after(max(0.0, UPLOAD_S_MAX - (self._boottime() - began))):
-            written = await write()
+            try:
+                written = await write()
+            except StoreFullError as error:
+                if error.has_one_copy and bucket.min_copies >= WRITE_QUORUM:
+                    error.hint = advice_for_one_copy(bucket.name)
+                raise error if self.indexes.redundancy is None else self.indexes.redundancy.explain(error) from None
             # A laptop may have slept meanwhile, while other nodes collected the unreferenced chunks.
             if self._boottime() - began <= UPLOAD_S_MAX:
                 return written
@@ -567,6 +593,50 @@ class Files:
         if is_fresh:
             await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
         return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
+
+    async def chunks_allowing_one_copy(self) -> ReferencedChunks:
+        """Estimate the chunks of the buckets that allow one copy. Raises if a list of chunks cannot be read."""
+        buckets = [each for each in self.indexes.available_buckets() if each.min_copies < WRITE_QUORUM]
+        found = ReferencedChunks(chunks_estimate(buckets), random.Random())
+        for bucket in buckets:
+            async for names in self._chunks_in(bucket, PAGE):
+                for name in names:
+                    found.add(name)
+        return found
+
+    async def list_chunks_allowing_one_copy(self, limit: int) -> AsyncGenerator[list[bytes]]:
+        """Yield the names of the chunks of the buckets that allow one copy, up to `limit` at a time.
+
+        The bucket's setting is read again, after a read barrier, before each list.
+
+        Raises:
+            FreecloudError: The bucket's group has no quorum, or a list of chunks could not be read.
+        """
+        for bucket in self.indexes.available_buckets():
+            if bucket.min_copies >= WRITE_QUORUM:
+                continue
+            async with aclosing(self._chunks_in(bucket, limit)) as batches:
+                async for names in batches:
+                    if await self.indexes.refresh(bucket.name):
+                        raise NoQuorumError("cannot read the settings of a bucket", why="its group has no quorum")
+                    with self.indexes.of(bucket.name) as index:
+                        now = index.bucket(bucket.name)
+                    if now is None or now.bucket_id != bucket.bucket_id or now.min_copies >= WRITE_QUORUM:
+                        break
+                    yield names
+
+    async def _chunks_in(self, bucket: BucketFacts, limit: int) -> AsyncGenerator[list[bytes]]:
+        names: list[bytes] = []
+        async with aclosing(pages_of(partial(self.indexes.of, bucket.name))) as pages:
+            async for page in pages:
+                for owner, version in page:
+                    if owner.bucket_id == bucket.bucket_id and isinstance(version.record, StoredObject):
+                        names += [name async for name in self.chunks_of(owner, version.record.content)]
+                    while len(names) >= limit:
+                        yield names[-limit:]
+                        del names[-limit:]
+        if names:
+            yield names
 
     async def chunks_of(self, bucket: BucketFacts, content: Content) -> AsyncIterator[bytes]:
         """Yield the names of all chunks of one object, including its list chunks."""

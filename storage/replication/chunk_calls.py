@@ -6,12 +6,14 @@ the hash of its content.
 
 from __future__ import annotations
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from storage.chunks.chunks import CHUNK_BYTES
+from storage.replication.room import CopyKind
 
 CHUNKS = Codec(Limits(text_bytes_max=128, bytes_max=CHUNK_BYTES + 512, items_max=4096, lists_max=20_000))
 
@@ -30,6 +32,7 @@ class StoreChunk:
     name: bytes
     ciphertext: bytes
     version: int  # of the layout
+    kind: CopyKind = added(31, CopyKind.REQUIRED)
 
 
 @CHUNKS.message("chunk.kept")
@@ -47,6 +50,14 @@ class ChunkTaken:
 @CHUNKS.message("chunk.fetch")
 @dataclass(frozen=True, slots=True)
 class FetchChunk:
+    name: bytes
+
+
+@CHUNKS.message("chunk.only-copy", level=31)
+@dataclass(frozen=True, slots=True)
+class OnlyCopy:
+    """Tells a node that it has the only copy of a chunk, so that it reports this before its next repair scan."""
+
     name: bytes
 
 
@@ -121,11 +132,14 @@ class MissingCopies:
 class NodeBacklog:
     missing: tuple[MissingCopies, ...]
     left_s: float | None  # at its rate so far; None if it has no rate yet, or is stuck
+    one_copy: int = added(31, 0)  # chunks that have only this node's copy, for lack of room
+    two_copies: int = added(31, 0)
 
 
 STORE = Method("chunks.keep", StoreChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
 STORE_UNSYNCED = Method("chunks.leave", StoreChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
 VERIFY = Method("chunks.vouch", FetchChunk, ChunkStored, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+ONLY_COPY = Method("chunks.only", OnlyCopy, ChunkStored, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 FETCH = Method(
     "chunks.fetch",
     FetchChunk,

@@ -121,6 +121,7 @@ class ChunkPlacement:
         gone: Nodes that are not asked for a copy, although the table may name them: lost, removed and part-time.
         part_time: Nodes whose extra copies never count towards a quorum, and are read last (`part_time_in`).
         may_go_alone: Whether this is the main node of two, which continues alone if the second is silent.
+        full: Nodes that get no partitions, because they have advertised that they have no room.
     """
 
     table: Layout | None
@@ -131,6 +132,7 @@ class ChunkPlacement:
     gone: frozenset[NodeId] = frozenset()
     part_time: frozenset[NodeId] = frozenset()
     may_go_alone: bool = False
+    full: frozenset[NodeId] = frozenset()
 
     @classmethod
     def of(
@@ -142,7 +144,8 @@ class ChunkPlacement:
             part_time_in(state),
         )
         gone = lost | removed_in(state) | part_time
-        return cls(state.layout.table, *nodes, has_newcomers(state), gone, part_time, may_go_alone)
+        full = frozenset(node_id for node_id, offer in state.layout.capacities.items() if not offer.has_room)
+        return cls(state.layout.table, *nodes, has_newcomers(state), gone, part_time, may_go_alone, full)
 
     @property
     def version(self) -> int:
@@ -158,6 +161,14 @@ class ChunkPlacement:
         if self.table is None:
             return ranked(name, self.others)[:COPIES]
         return self.table.holders(partition_of_chunk(name))
+
+    def repair_targets(self, name: bytes) -> tuple[NodeId, ...]:
+        """Return the always-on holders of a chunk, and the full nodes for lack of which it has too few holders."""
+        holders = tuple([node_id for node_id in self.holders(name) if node_id not in self.part_time])
+        if len(holders) >= COPIES or not self.full or self.is_moving(name):
+            return holders
+        full = [node_id for node_id in ranked(name, self.others) if node_id in self.full and node_id not in holders]
+        return (*holders, *full)[:COPIES]
 
     def is_moving(self, name: bytes) -> bool:
         return self.table is not None and bool(self.table.places[partition_of_chunk(name)].incoming)

@@ -4,6 +4,8 @@
 while the partition moves, on one incoming replica. The last copy completes in the background
 (`storage.chunks.last_copies`); if it fails, `storage.maintenance.repair` restores it. Every fetched chunk is verified
 against its hash.
+
+Each copy says how much the chunk needs it, so that a node with little room can refuse it (`storage.replication.room`).
 """
 
 from __future__ import annotations
@@ -11,14 +13,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, compress
 from math import inf
 
 import trio
 
-from consensus.log.disk import NoSpace
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, DiskError, FreecloudError, UnavailableError
+from mesh.levels import GATE
 from mesh.loop.threads import Threads
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -34,6 +36,7 @@ from storage.replication.chunk_calls import (
     HAS,
     LIST,
     NAMES_MAX,
+    ONLY_COPY,
     OUTDATED,
     STORE,
     STORE_UNSYNCED,
@@ -46,15 +49,17 @@ from storage.replication.chunk_calls import (
     ChunkTaken,
     FetchChunk,
     ListChunks,
+    OnlyCopy,
     StoreChunk,
 )
 from storage.replication.hedged_fetch import fetch_hedged
 from storage.replication.latency import WriteLatency
 from storage.replication.outside import Outside, nodes_then_outside
-from storage.replication.placement import JOIN_POLL_S, JOIN_S, ChunkPlacement
+from storage.replication.placement import JOIN_POLL_S, JOIN_S, WRITE_QUORUM, ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
-from storage.replication.write_quorum import StoreFullError, WriteQuorum
+from storage.replication.room import CopyKind, Room, is_no_room, unlimited_room
+from storage.replication.write_quorum import WriteQuorum
 
 STORE_S = 10.0
 """The time that one node gets to store a chunk before a handoff node is asked instead."""
@@ -81,10 +86,14 @@ DISK_THREADS = 12
 class _ChunkWrite:
     """One chunk write in progress to all of its replicas."""
 
-    chunk: StoreChunk
+    chunk: StoreChunk  # as it is sent until the write is safe
     handoff_nodes: Iterator[NodeId]
     quorum: WriteQuorum
     deadline: float
+
+
+def _of_kind(chunk: StoreChunk, kind: CopyKind) -> StoreChunk:
+    return StoreChunk(chunk.name, chunk.ciphertext, chunk.version, kind if GATE.allows(31) else CopyKind.REQUIRED)
 
 
 class ChunkReplicator:
@@ -99,6 +108,7 @@ class ChunkReplicator:
         refresh: A read barrier, with a deadline, that brings `placement` up to date. It may raise `FreecloudError`.
         is_alive: Returns whether a node appears to be alive. Other nodes are tried last.
         check_copy: Raises an error while there is no space for copies from other nodes.
+        room: Decides which kinds of copies this node takes.
     """
 
     def __init__(
@@ -112,6 +122,7 @@ class ChunkReplicator:
         refresh: Callable[[float], Awaitable[object]],
         is_alive: Callable[[NodeId], bool],
         check_copy: Callable[[], None],
+        room: Room | None = None,
     ) -> None:
         self._me = me
         self._store = store
@@ -120,6 +131,11 @@ class ChunkReplicator:
         self._refresh = refresh
         self._is_alive = is_alive
         self._check_copy = check_copy
+        self.room = room or unlimited_room()
+        self.refused_by: Callable[[NodeId], CopyKind | None] = lambda node_id: None
+        """Returns the most important kind of copy that a node has said it has no room for. It may be out of date."""
+        self.only_copies = 0
+        """How often this node has been told that it has the only copy of a chunk."""
         self._latency = WriteLatency()
         self._nursery: trio.Nursery | None = None
         self.late_bytes = 0
@@ -137,6 +153,7 @@ class ChunkReplicator:
         server.register(STORE, self._serve_store)
         server.register(STORE_UNSYNCED, self._serve_store_unsynced)
         server.register(VERIFY, self._serve_verify)
+        server.register(ONLY_COPY, self._serve_only_copy)
         server.register(FETCH, self._serve_fetch)
         server.register(HAS, self._serve_has)
         server.register(LIST, self._serve_list)
@@ -161,32 +178,55 @@ class ChunkReplicator:
 
     # --- writing -----------------------------------------------------------------------------------------------
 
-    async def replicate(self, name: bytes, ciphertext: bytes, *, deadline: float) -> None:
+    async def replicate(
+        self, name: bytes, ciphertext: bytes, *, deadline: float, min_copies: int = WRITE_QUORUM
+    ) -> None:
         """Replicate a chunk. A quorum of copies is durable when this returns.
+
+        Args:
+            min_copies: 1 accepts a single copy if a node has no room for the second.
 
         Raises:
             UnavailableError: Too few nodes stored it in time. Those that did may collect it later.
         """
-        until = min(deadline, trio.current_time() + JOIN_S)
-        while True:
-            quorum = await self._try_to_replicate(name, ciphertext, deadline)
-            if quorum.is_outdated and not quorum.is_safe:
-                await self._refresh(deadline)
-                quorum = await self._try_to_replicate(name, ciphertext, deadline)
-            if quorum.is_safe or not quorum.may_succeed_soon or trio.current_time() >= until:
-                break
-            await trio.sleep(4 * JOIN_POLL_S)  # each try sends the whole chunk
-        if not quorum.is_safe:
-            what = f"only {quorum.stored} of {quorum.required} nodes stored a copy"
-            if quorum.stored >= quorum.required:
-                what = "too few of the nodes responsible for a chunk stored a copy"
-            why = "; ".join(dict.fromkeys(quorum.reasons)) or "no node responded in time"
-            kind = StoreFullError if quorum.is_any_disk_full else UnavailableError
-            raise kind(what, why=why, hint="start or add a node, or run `freecloud nodes replace` for a lost one")
+        may_be_single = min_copies < WRITE_QUORUM
+        kind = CopyKind.SECOND if may_be_single else CopyKind.REQUIRED
+        quorum = await self._reach_quorum(name, ciphertext, kind, deadline)
+        if may_be_single and quorum.full and not quorum.stored:
+            quorum = await self._reach_quorum(name, ciphertext, CopyKind.REQUIRED, deadline)
+        if not quorum.is_safe and not (may_be_single and await self._accept_one_copy(quorum, deadline)):
+            raise quorum.error()
         if self._me in quorum.placement.part_time:
             await self._repair_local(name, ciphertext)  # its extra copy, which it would otherwise download again
 
-    async def renew(self, name: bytes, *, deadline: float) -> None:
+    async def _accept_one_copy(self, quorum: WriteQuorum, deadline: float) -> bool:
+        """Return whether a write lacks its second copy for lack of room, and has its first on a node that stays."""
+        staying = quorum.stored_on.intersection(each.node_id for each in self._placement().others)
+        if not (quorum.full and staying) or quorum.is_outdated:
+            return False
+        return await self.leave_only_copy(quorum.name, min(staying), deadline=deadline)
+
+    async def leave_only_copy(self, name: bytes, node_id: NodeId, *, deadline: float) -> bool:
+        """Tell a node that it has the only copy of a chunk, and return whether it has confirmed that."""
+        try:
+            await self._peers.call(node_id, ONLY_COPY, OnlyCopy(name), deadline=deadline)
+        except FreecloudError:
+            return False
+        return True
+
+    async def _reach_quorum(self, name: bytes, ciphertext: bytes, kind: CopyKind, deadline: float) -> WriteQuorum:
+        """Try to replicate a chunk, again after a change of the layout and while a new node is starting."""
+        until = min(deadline, trio.current_time() + JOIN_S)
+        while True:
+            quorum = await self._try_to_replicate(name, ciphertext, kind, deadline)
+            if quorum.is_outdated and not quorum.is_safe:
+                await self._refresh(deadline)
+                quorum = await self._try_to_replicate(name, ciphertext, kind, deadline)
+            if quorum.is_safe or not quorum.may_succeed_soon or trio.current_time() >= until:
+                return quorum
+            await trio.sleep(4 * JOIN_POLL_S)  # each try sends the whole chunk
+
+    async def renew(self, name: bytes, *, deadline: float, min_copies: int = WRITE_QUORUM) -> None:
         """Restart a chunk's grace period in garbage collection, and store it again if too few holders still have it.
 
         Raises as `fetch` and `replicate`.
@@ -196,9 +236,10 @@ class ChunkReplicator:
             if node_id not in placement.gone and self._is_alive(node_id):
                 copies += await self.verify_on(name, (node_id,), deadline=min(deadline, trio.current_time() + STORE_S))
         if copies < placement.quorum_size(name):
-            await self.replicate(name, await self.fetch(name, deadline=deadline), deadline=deadline)
+            ciphertext = await self.fetch(name, deadline=deadline)
+            await self.replicate(name, ciphertext, deadline=deadline, min_copies=min_copies)
 
-    async def _try_to_replicate(self, name: bytes, ciphertext: bytes, deadline: float) -> WriteQuorum:
+    async def _try_to_replicate(self, name: bytes, ciphertext: bytes, kind: CopyKind, deadline: float) -> WriteQuorum:
         """Make one attempt to replicate a chunk, with the current layout."""
         assert self._nursery is not None, "`run` carries the copies"
         placement = self._placement()
@@ -207,7 +248,7 @@ class ChunkReplicator:
         if slots:
             await trio.lowlevel.checkpoint_if_cancelled()  # the nursery closes at shutdown
             self._nursery.start_soon(
-                self._send_copies, StoreChunk(name, ciphertext, placement.version), slots, quorum, deadline
+                self._send_copies, StoreChunk(name, ciphertext, placement.version, kind), slots, quorum, deadline
             )
             try:
                 await self._wait_decided(quorum, deadline)
@@ -231,7 +272,7 @@ class ChunkReplicator:
     ) -> None:
         """Send all copies of one chunk."""
         write = _ChunkWrite(chunk, self._handoff_nodes(quorum), quorum, deadline)
-        order, first_count = sorted(slots, key=self._expected_s), self._first_count(quorum)
+        order, first_count = sorted(slots, key=self._cost), self._first_count(quorum)
         first, expected_s = order[:first_count], self._expected_s(order[:first_count][-1])
         try:
             with quorum.scope:
@@ -263,6 +304,13 @@ class ChunkReplicator:
         is_late = self.late_bytes > LATE_BYTES_MAX // 4
         return quorum.pending if is_late or quorum.placement.is_moving(quorum.name) else quorum.required
 
+    def _cost(self, slot: NodeId | None) -> tuple[int, float]:
+        """Order the nodes for a write: those with the most room, and among them the fastest."""
+        if slot is None or not self._is_alive(slot):
+            return len(CopyKind) + 1, inf
+        refused = self.refused_by(slot)
+        return 0 if refused is None else len(CopyKind) - refused.value, self._expected_s(slot)
+
     def _expected_s(self, slot: NodeId | None) -> float:
         """Return the expected latency of the copy for this node."""
         if slot is None or not self._is_alive(slot) or slot in self._placement().part_time:
@@ -280,21 +328,25 @@ class ChunkReplicator:
         quorum, own = write.quorum, [] if slot is None else [slot]
         is_alive = slot is not None and self._is_alive(slot) and not is_suspect
         for node_id in chain(own if is_alive else (), write.handoff_nodes, () if is_alive else own):
-            if node_id in quorum.placement.gone:
+            if node_id in quorum.placement.gone or (quorum.is_safe and self.refused_by(node_id) is not None):
                 continue
             began = trio.current_time()
             self._latency.begin(node_id)
             limit_s = STORE_S if self._peers.transport_of(node_id) in (None, Transport.TCP) else SLOW_STORE_S
+            chunk = _of_kind(write.chunk, CopyKind.THIRD) if quorum.is_safe else write.chunk
             try:
-                await self._peers.call(node_id, STORE, write.chunk, deadline=min(write.deadline, began + limit_s))
+                await self._peers.call(node_id, STORE, chunk, deadline=min(write.deadline, began + limit_s))
             except FreecloudError as error:
                 if error.stable_code == OUTDATED:
                     quorum.mark_outdated()
                     return
-                quorum.reasons.append(str(error))
-                quorum.is_any_disk_full |= error.stable_code == NoSpace.code
+                if is_no_room(error):
+                    quorum.note_full(node_id)
+                else:
+                    quorum.reasons.append(str(error))
             else:
                 self._latency.end(node_id, began, trio.current_time())
+                quorum.stored_on.add(node_id)
                 quorum.end(slot, is_stored=True)
                 return
         quorum.end(slot, is_stored=False)
@@ -304,18 +356,19 @@ class ChunkReplicator:
         quorum, now, is_suspect = write.quorum, trio.current_time(), False
         due = now + self._latency.hedge_delay_s()
         is_large = not self._writer.accepts(write.chunk.ciphertext)
-        may_defer_sync = is_large and slot not in quorum.placement.part_time
+        is_short = slot is not None and self.refused_by(slot) is not None
+        may_defer_sync = is_large and slot not in quorum.placement.part_time and not is_short
         if slot is not None and may_defer_sync and self._is_alive(slot) and self._latency.may_defer_sync(slot, now):
             # Fast copies have left this node after a third of their time; the rest is spent on their disks.
             is_early = expected_s < QUICK_S
-            await quorum.wait_until(now + expected_s / 3 if is_early else due)
-            if is_early or quorum.is_safe:
+            await quorum.hold_back(now + expected_s / 3 if is_early else due)
+            if (is_early and not quorum.full) or quorum.is_safe:
                 refusal = await self._send_unsynced(slot, write)
-                await quorum.wait_until(due)
+                await quorum.hold_back(due)
                 if refusal is None and quorum.is_safe:
                     return
                 is_suspect = isinstance(refusal, DeadlineError)
-        await quorum.wait_until(due)
+        await quorum.hold_back(due)
         await self._fill(slot, write, is_suspect=is_suspect)
 
     async def _send_unsynced(self, slot: NodeId, write: _ChunkWrite) -> FreecloudError | None:
@@ -328,11 +381,12 @@ class ChunkReplicator:
             return error
         return None
 
-    async def store_on(self, node_id: NodeId, name: bytes, ciphertext: bytes, *, deadline: float) -> None:
+    async def store_on(
+        self, node_id: NodeId, name: bytes, ciphertext: bytes, *, deadline: float, kind: CopyKind = CopyKind.REQUIRED
+    ) -> None:
         """Store a copy on one specific node. Raises as `Peers.call`."""
-        await self._peers.call(
-            node_id, STORE, StoreChunk(name, ciphertext, self._placement().version), deadline=deadline
-        )
+        chunk = _of_kind(StoreChunk(name, ciphertext, self._placement().version), kind)
+        await self._peers.call(node_id, STORE, chunk, deadline=deadline)
 
     async def store_locally(self, name: bytes, ciphertext: bytes) -> None:
         """Store a chunk that `fetch` returned on this node. Raises NoSpace, or DiskError, which also ends `run`."""
@@ -345,6 +399,21 @@ class ChunkReplicator:
         return await self._peers.call(
             node_id, HAS, AskChunks(tuple(names), self._placement().version), deadline=deadline
         )
+
+    async def locate(self, names: Sequence[bytes], nodes: Iterable[NodeId]) -> dict[NodeId, set[bytes]]:
+        """Return those of these chunks that each node has. Nodes that are down or do not answer are left out."""
+        held: dict[NodeId, set[bytes]] = {}
+
+        async def ask(node_id: NodeId) -> None:
+            with suppress(FreecloudError):
+                response = await self.query(node_id, names, deadline=trio.current_time() + STORE_S)
+                held[node_id] = set(compress(names, response.held))
+
+        async with trio.open_nursery() as nursery:
+            for node_id in nodes:
+                if self._is_alive(node_id) and not self.is_rationed(node_id):
+                    nursery.start_soon(ask, node_id)
+        return held
 
     async def names_on(self, node_id: NodeId, partitions: Sequence[int], *, deadline: float) -> list[bytes]:
         """List a node's chunks in these partitions. Raises as `Peers.call`."""
@@ -416,7 +485,11 @@ class ChunkReplicator:
             await self._restore(name, found, min(deadline, trio.current_time() + STORE_S))
         elif is_from_outside:
             self._nursery.start_soon(self._restore, name, found, trio.current_time() + SLOW_STORE_S)
-        elif self._me in self._placement().slots(name) and self.late_bytes < LATE_BYTES_MAX:
+        elif (
+            self._me in self._placement().slots(name)
+            and self.late_bytes < LATE_BYTES_MAX
+            and self.room.takes(CopyKind.THIRD)
+        ):
             self._nursery.start_soon(self._repair_local, name, found)
         return found
 
@@ -471,18 +544,22 @@ class ChunkReplicator:
     # --- serving -----------------------------------------------------------------------------------------------
 
     async def _serve_store(self, caller: Caller, chunk: StoreChunk) -> ChunkStored:
-        await self._admit(caller, chunk)
+        await self._admit(caller, chunk, chunk.kind)
         await self._put(chunk.name, chunk.ciphertext, is_verified=caller.node_id == self._me)
         self._check_caller(chunk)  # an incoming replica may have listed this node's chunks meanwhile
         return ChunkStored()
 
     async def _serve_store_unsynced(self, caller: Caller, chunk: StoreChunk) -> ChunkTaken:
-        await self._admit(caller, chunk)
+        await self._admit(caller, chunk, CopyKind.THIRD)
         await self._last_copies.put(chunk.name, chunk.ciphertext)
         return ChunkTaken()
 
     async def _serve_verify(self, caller: Caller, assigned: FetchChunk) -> ChunkStored:
         await self._on_disk(lambda: self._store.renew(assigned.name))
+        return ChunkStored()
+
+    async def _serve_only_copy(self, caller: Caller, request: OnlyCopy) -> ChunkStored:
+        self.only_copies += 1
         return ChunkStored()
 
     async def _serve_fetch(self, caller: Caller, assigned: FetchChunk) -> ChunkContent:
@@ -501,12 +578,14 @@ class ChunkReplicator:
             await self._on_disk(lambda: self._store.names_in(assigned.partitions, assigned.after, NAMES_MAX))
         )
 
-    async def _admit(self, caller: Caller, chunk: StoreChunk) -> None:
+    async def _admit(self, caller: Caller, chunk: StoreChunk, kind: CopyKind) -> None:
         """Raise unless the chunk belongs here and there is room for it."""
         if chunk.version > self._placement().version:
             self._check_copy()  # a full node may be unable to catch up, and the sender must not wait for that
         await self._catch_up(chunk.version, caller)
         self._check_caller(chunk)
+        if not self.room.takes(kind) and not await self._on_disk(lambda: self._store.has([chunk.name])):
+            await self.room.admit(kind)
         self._check_copy()
 
     async def _catch_up(self, version: int, caller: Caller) -> None:

@@ -88,7 +88,7 @@ class S3App:
             _check_writable(key)
         await refuse_unsupported_headers(context, head)
         if operation.adds:
-            await context.check_room(0)
+            await context.check_room(0, head.bucket)
         response = await _run(operation, S3Request(context, signed, _raw_body(receive), self._origin(head, scope)))
         if head.key and head.method != "DELETE":
             response.headers.update(ENCRYPTED)

@@ -23,7 +23,7 @@ class S3Context:
     refresh_keys: Callable[[], Awaitable[object]]  # awaited before an unknown key is refused; must limit its own rate
     now_s: Callable[[], float]  # Unix time
     deadline: Callable[[], float]  # in trio time, for a change that starts now
-    check_room: Callable[[int], Awaitable[None]]  # raises if this disk is full, or the nodes lack so many more bytes
+    check_room: Callable[[int, str], Awaitable[None]]  # raises if this disk is full, or a bucket cannot grow so much
     report: Callable[[FreecloudError], None]  # counts a failure of the file store; its text may hold object keys
     public: PublicBuckets | None = None  # None: every request must be signed
     proxy_url: str = ""  # the origin of a reverse proxy in front of the port

@@ -96,7 +96,7 @@ async def post_object(context: S3Context, form: Form, key: AccessKey, origin: st
     # The headers of the HTTP request are not signed, so none of them applies to the object.
     head = replace(form.head, key=fields["key"], query={}, headers=_headers_of(fields))
     await refuse_unsupported_headers(context, head)
-    await context.check_room(form.size_bytes_min)
+    await context.check_room(form.size_bytes_min, head.bucket)
     request = S3Request(context, Authenticated(key, head, None), form.content(policy), origin)
     upload = Upload(*metadata_of(request), *write_conditions(request), late_fields=request.checksum_fields)
     stored, version_id = await store(request, request.body(), upload)

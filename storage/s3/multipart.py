@@ -93,7 +93,7 @@ async def _store_part(
     if algorithm and CHECKSUM_PREFIX + algorithm not in declared:
         stream, checksums = _with_checksum(stream, CHECKSUM_PREFIX + algorithm, part.all_fields)
         part = replace(part, late_fields=checksums)
-    await request.context.check_room(part.size_bytes)
+    await request.context.check_room(part.size_bytes, request.bucket)
     multipart = Multipart(request.context.files)
     etag = await multipart.put_part(*found, _part_number(request), stream, part, change_s=CHANGE_S)
     return f'"{etag}"', part.all_fields()

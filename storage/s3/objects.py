@@ -62,7 +62,7 @@ def checksum_headers(stored: StoredObject) -> dict[str, str]:
 async def store(request: S3Request, stream: AsyncIterable[bytes], upload: Upload) -> Put:
     """Store a stream as the request's object. Conditions, quota and room are checked before a large one is read."""
     files = request.context.files
-    await request.context.check_room(upload.size_bytes)
+    await request.context.check_room(upload.size_bytes, request.bucket)
     try:
         return await files.put_version(request.bucket, request.key, stream, upload, change_s=CHANGE_S)
     except ConflictError as error:

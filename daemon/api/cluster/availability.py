@@ -20,6 +20,7 @@ from daemon.cluster.roles import BATTERY, count_absences, suggestion
 from daemon.cluster.stop_report import StopReport
 from daemon.documents.status import PartTimeCopy, Status, Tolerance
 from daemon.files.part_time import file_lag
+from daemon.files.room import room_view
 from mesh.names import NodeId
 from mesh.transports.address import is_url
 
@@ -67,11 +68,21 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[N
     if (postgres := services.postgres.health()) is not None:
         needed |= postgres.needed & live
         spare += [1] * bool(postgres.server.replicas)
+    room = room_view(services)
+    only_copies = room.only_copies & live
+    if room.lacks_third_copies:
+        always_on = {node for node, member in members.items() if member.is_always_on}
+        if always_on - live:  # any of the others may have the one copy that is still reachable
+            only_copies |= always_on & live
+        spare.append(1)
+    if only_copies:
+        spare.append(0)
     return {
-        "can_lose": sorted(members[node].name for node in live - needed if members[node].trusted),
+        "can_lose": sorted(members[node].name for node in live - needed - only_copies if members[node].trusted),
         "can_stop": can_stop,
         "needs": sorted(members[node].name for node in needed),
         "failures": max(0, min(spare)),
+        "files_need": sorted(members[node].name for node in only_copies),
     }
 
 

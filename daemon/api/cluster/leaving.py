@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
@@ -34,6 +34,7 @@ from mesh.names import NodeId
 from mesh.transports.address import is_url
 from mesh.transports.kinds import Transport
 from storage.replication.placement import WRITE_QUORUM, handoff_candidates_in
+from storage.replication.write_quorum import ROOM_ADVICE
 
 DRAIN = schema(("on",), on="boolean")
 REMOVE = schema((), force="string")
@@ -106,7 +107,10 @@ async def _stream_progress(services: Services, member: Member, emit: Emit[NodeLe
         (left, must_poll), started_at = await _remaining_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
-            left["pieces"] = left["chunks"] = (await services.replica_audit.check_removal(member.node_id)).left
+            checked = await services.replica_audit.check_removal(member.node_id)
+            left["pieces"] = left["chunks"] = checked.left
+            if checked.left and checked.full:
+                left["warnings"].append(f"files cannot leave {member.name}: {_no_room_text(services, checked.full)}")
             left["empty"] = not left["chunks"]
         elif left["empty"] and is_draining:
             await services.replica_audit.audit()  # copies back the chunks that only this untrusted node has
@@ -124,6 +128,14 @@ async def _stream_progress(services: Services, member: Member, emit: Emit[NodeLe
         else:
             with trio.move_on_after(POLL_S if must_poll else inf):
                 await services.change_signal.wait_after(seen)
+
+
+def _no_room_text(services: Services, full: Collection[NodeId]) -> str:
+    names = ", ".join(sorted(services.ledger.state.members[node_id].name for node_id in full))
+    return (
+        f"there is no room for them on {names}; {ROOM_ADVICE}, "
+        "or allow one copy with `freecloud storage min-copies BUCKET 1`"
+    )
 
 
 def _groups_replacing(services: Services, member: Member) -> Iterator[HostedGroup]:
@@ -430,9 +442,13 @@ async def _check_chunks(services: Services, member: Member) -> frozenset[NodeId]
             checked = await services.replica_audit.check_removal(member.node_id)
         except UnavailableError as error:
             raise _still_needed(member, "may have", str(error)) from error
+        if checked.needs_drain:
+            why = "other nodes are short of room or a bucket allows one copy, so files rely on it until it is drained"
+            raise _still_needed(member, "may have", why)
         if not checked.left:
             return frozenset(checked.relies_on)
-        why = f"chunks affected: {checked.left}; see `freecloud storage check`"
+        why = f"chunks affected: {checked.left}; "
+        why += _no_room_text(services, checked.full) if checked.full else "see `freecloud storage check`"
     raise _still_needed(member, "may have", why)
 
 

@@ -10,6 +10,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.cluster.member_status import observed
 from daemon.documents.files import FilesChecked
+from daemon.files.room import room_warnings
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import UsageError
@@ -64,6 +65,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
         "pieces": count.chunks,
         "chunks": count.chunks,
         "short": count.short,
+        "single": count.single,
         "lost": count.lost,
         "named": [
             {
@@ -83,6 +85,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
 
 def status_warnings(services: Services) -> Iterator[str]:
     yield from services.files.warnings()
+    yield from room_warnings(services)
     if lost := services.replica_audit.lost:
         yield f"objects unreadable at the last check: {lost}; see `freecloud storage check`"
 

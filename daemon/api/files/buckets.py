@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from math import ceil
-from typing import Any
+from typing import Any, Literal
 
 from consensus.layout.table import COPIES, PARTITIONS, Layout
-from consensus.ledger.ledger_state import LedgerState
 from consensus.proposals.refusal_texts import plain
 from daemon.api.body import json_of
 from daemon.api.cluster.groups import group_states
@@ -17,6 +16,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.system_objects import SYSTEM_BUCKETS, set_min_copies
 from daemon.documents.files import (
     BucketChanged,
     Buckets,
@@ -28,6 +28,7 @@ from daemon.documents.files import (
 )
 from daemon.documents.files import Expiry as ExpiryDocument
 from daemon.files.part_time import file_lag
+from daemon.files.room import one_copy_buckets, room_view
 from daemon.web.validation import check, schema
 from mesh.errors import MissingError, UsageError
 from mesh.levels import GATE
@@ -43,6 +44,7 @@ from storage.objects.conditions import (
 from storage.objects.redact import short_id
 from storage.replication.chunk_calls import NodeBacklog
 from storage.replication.placement import part_time_in
+from storage.replication.room import CopyKind
 
 BUCKET = "/v1/buckets/{bucket}"
 
@@ -52,11 +54,21 @@ LIST = schema(
 
 NAMED = schema((), name="string")
 MAKE = schema((), quota_bytes="integer")
-SETTINGS = schema((), quota_bytes="integer", versioning="string", expiry="object[]", expiry_rule="object")
+SETTINGS = schema(
+    (), quota_bytes="integer", versioning="string", expiry="object[]", expiry_rule="object", min_copies="integer"
+)
 EXPIRY = schema((), prefix="string", after_s="integer", old_after_s="integer", old_kept="integer", paused="boolean")
 SETTINGS["properties"]["expiry"]["items"] = EXPIRY
 SETTINGS["properties"]["expiry_rule"] |= EXPIRY
 REKEY = schema((), bucket="string")
+
+ROOM_FOR: dict[CopyKind | None, Literal["all", "second", "required", "none"]] = {
+    None: "all",
+    CopyKind.THIRD: "second",
+    CopyKind.SECOND: "required",
+    CopyKind.REQUIRED: "none",
+}
+"""By the most important kind of copy that a node refuses."""
 
 
 async def _refresh(call: Call, name: str | None) -> list[int]:
@@ -95,6 +107,7 @@ async def list_buckets(call: Call) -> Buckets:
                 "incomplete_uploads": uploads,
                 "incomplete_upload_bytes": upload_bytes,
                 "quota_bytes": bucket.quota_bytes or None,
+                "min_copies": bucket.min_copies,
                 "public": call.services.cdn.access(bucket.bucket_id)[0],
                 "website": call.services.cdn.access(bucket.bucket_id)[1],
             }
@@ -131,12 +144,19 @@ async def change_bucket(call: Call) -> BucketChanged:
         None if versioning is None else Versioning(versioning),
         None if expiry is None else tuple(map(_expiry_of, expiry)),
         None if rule is None else _expiry_of(rule),
+        wanted.get("min_copies"),
     )
+    if change.min_copies not in (None, 1, 2):
+        raise UsageError(f"min_copies must be 1 or 2, not {change.min_copies}")
     if change == ChangeBucket(name):
         raise UsageError("no bucket setting was given", why=f"valid fields: {', '.join(SETTINGS['properties'])}")
     if why := expiry_problem(with_rule(change.expiry or (), change.expiry_rule)):
         raise UsageError("invalid expiry rule", why=plain(why))
-    if not GATE.allows(31):
+    if name in SYSTEM_BUCKETS and change.min_copies and change == ChangeBucket(name, min_copies=change.min_copies):
+        call.principal.require("admin")
+        await set_min_copies(services.files, name, change.min_copies, deadline=change_deadline(services))
+        return {"name": name}
+    if not GATE.allows(31) and change.min_copies is None:
         await _change_one_by_one(services, change)
         return {"name": name}
     await services.files.change(name, change, change_deadline(services))
@@ -230,7 +250,7 @@ async def files_status(call: Call) -> FilesStatus:
     debts = await services.repair_backlog.of(
         [] if table is None else [each for each in table.nodes if each not in part_time]
     )
-    holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
+    holders = [] if table is None else _holders(table, services, partition_bytes, debts)
     left_s = [each.left_s for each in debts.values() if each.left_s is not None]
     is_known = len(left_s) == len(debts) and all(holder["answers"] for holder in holders)
     return {
@@ -245,6 +265,9 @@ async def files_status(call: Call) -> FilesStatus:
         "pending_bytes": await services.reclaim.pending_bytes(),
         "is_short_of_space": services.reclaim.is_short(),
         "missing": sum(holder["missing"] for holder in holders),
+        "one_copy": sum(each.one_copy for each in debts.values()),
+        "two_copies": sum(each.two_copies for each in debts.values()),
+        "one_copy_buckets": one_copy_buckets(services.files),
         "lost": services.replica_audit.lost,
         "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
         "on_guests": services.untrusted_copies.held,
@@ -266,14 +289,15 @@ def _extra_copies(services: Services, node_id: NodeId) -> PartTimeCopies:
 
 
 def _holders(
-    table: Layout, state: LedgerState, partition_bytes: float, debts: Mapping[NodeId, NodeBacklog]
+    table: Layout, services: Services, partition_bytes: float, debts: Mapping[NodeId, NodeBacklog]
 ) -> list[HolderState]:
+    state, refused = services.ledger.state, room_view(services).refused
     owed = [debt for each in debts.values() for debt in each.missing]
     held = Counter(node for place in table.places for node in place.holders)
     found: list[HolderState] = []
     for index, node_id in enumerate(table.nodes):
         awaited = len(state.layout.awaited(node_id))
-        if held[index] or awaited:
+        if held[index] or awaited or node_id in refused:
             member = state.members[node_id]
             found.append(
                 {
@@ -283,6 +307,8 @@ def _holders(
                     "awaited": awaited,
                     "awaited_bytes": round(awaited * partition_bytes),
                     "missing": sum(debt.copies for debt in owed if debt.node_id == node_id),
+                    "room_for": ROOM_FOR[refused.get(node_id)],
+                    "only_copies": debts[node_id].one_copy if node_id in debts else 0,
                     "answers": node_id in debts or member.is_part_time,
                 }
             )

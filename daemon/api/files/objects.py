@@ -86,7 +86,7 @@ async def put_object(call: Call) -> ObjectDocument:
         await files.refresh(bucket)
         conditions = pinned(headers, files.known(files.bucket(bucket), key))
     upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
-    await check_room(call.services, call.services.chunks, call.services.files, upload.size_bytes)
+    await check_room(call.services, call.services.chunks, call.services.files, upload.size_bytes, call.path("bucket"))
     body = checked_body(call, headers)
     told = document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
     if not told["modified_at"]:  # it is another one already, or this copy is behind: it was a moment ago

@@ -23,7 +23,7 @@ async def rename_object(call: Call) -> Lines[RenameProgress]:
     await services.files.refresh(bucket)
     rename = Rename(services.files, bucket, key, to, wanted.get("etag"))
     size = rename.source.content.size_bytes
-    await check_room(services, services.chunks, services.files, size)
+    await check_room(services, services.chunks, services.files, size, call.path("bucket"))
 
     def line(copied: int, *, done: bool = False) -> RenameProgress:
         return {"bucket": bucket, "key": key, "to": to, "size_bytes": size, "copied_bytes": copied, "done": done}

@@ -6,6 +6,7 @@ from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.services import NodeHooks, Services
 from daemon.cluster.stop_report import StopReport
+from daemon.files.room import room_view
 from mesh.names import NodeId
 from storage.replication.placement import WRITE_QUORUM
 
@@ -35,6 +36,11 @@ def _check_stop(services: Services, report: StopReport) -> None:
             report.cost("files", "files are unavailable until this node returns, because it is their only holder")
         elif own in holders and len(others & report.present) < min(WRITE_QUORUM, len(others)):
             absent |= others - report.present
+    room = room_view(services)
+    if report.me in room.only_copies:
+        report.cost("files", "some files are unavailable until this node returns, because it has their only copy")
+    if room.lacks_third_copies:  # the two copies may be on any nodes
+        absent |= {node for node in expected if members[node].is_always_on} - report.present
     if absent:
         report.needs("files", "without this node some files could be unreadable", absent)
 

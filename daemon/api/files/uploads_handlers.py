@@ -65,7 +65,7 @@ async def open_upload(call: Call) -> ResumableUpload:
     if not (kind.isascii() and kind.isprintable()):
         raise UsageError("field 'content_type' must be printable ASCII")
     upload = Upload(*metadata_in(call.headers | {"content-type": kind.strip()}), size_bytes=size)
-    room = partial(check_room, services, services.chunks, services.files)
+    room = partial(check_room, services, services.chunks, services.files, bucket=call.path("bucket"))
     upload_id, parts = await Resumable(services.files).open(
         call.path("bucket"), wanted["key"], upload, room, deadline=change_deadline(services)
     )

@@ -181,7 +181,7 @@ async def import_version(call: Call) -> VersionImported:
         await _finish(call, body)
         done = await files.change(name, entry(None), change_deadline(call.services))
     else:
-        await check_room(call.services, call.services.chunks, call.services.files, size_bytes)
+        await check_room(call.services, call.services.chunks, call.services.files, size_bytes, name)
         _, done = await files.store(bucket, write, lambda _, content: entry(content), change_s=CHANGE_S)
     return {"imported": done.detail == IMPORTED}
 
@@ -189,7 +189,7 @@ async def import_version(call: Call) -> VersionImported:
 async def _write(files: Files, bucket: BucketFacts, seal: BucketKey, body: _Body, size_bytes: int) -> Written:
     if 0 < size_bytes <= INLINE_OBJECT_BYTES_MAX and await files.has_inline_room(bucket.name):
         return encrypt_inline(await body.read(size_bytes), seal.cipher())
-    return await files.write_chunks(body.stream(size_bytes), seal.cipher(), size_bytes)
+    return await files.write_chunks(bucket, body.stream(size_bytes), seal.cipher(), size_bytes)
 
 
 async def _finish(call: Call, body: _Body) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from daemon.api.operations import Call
+from daemon.apps.volumes.repositories import BUCKET
 from daemon.documents.projects import FolderUpload
 from daemon.files.capacity import check_room
 from mesh.errors import UsageError
@@ -22,6 +23,7 @@ async def take_upload(call: Call) -> FolderUpload:
         if not size_bytes:
             raise UsageError("the archive is empty")
 
-    await check_room(services, services.chunks, services.files, int(call.request.headers.get("content-length", "0")))
+    announced_bytes = int(call.request.headers.get("content-length", "0"))
+    await check_room(services, services.chunks, services.files, announced_bytes, BUCKET)
     upload = await services.volumes.put_upload(body(), for_containers=True)
     return {"upload": upload, "size_bytes": size_bytes}

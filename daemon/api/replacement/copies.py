@@ -10,18 +10,12 @@ from daemon.api.replacement.plan import Plan, Step, listed
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members, observed
+from daemon.cluster.system_objects import SYSTEM_BUCKETS
 from mesh.errors import DeadlineError, FreecloudError
 
 AUDIT_S = 900.0
 SHARDS_S = 30.0
 SOURCES_S = 15.0
-
-SYSTEM_BUCKETS = {
-    "_volumes": "snapshots of volumes",
-    "_postgres": "PostgreSQL's archive",
-    "_images": "stored images",
-    "_checkpoints": "checkpoints",
-}
 
 
 def _unless_others_return(services: Services, plan: Plan) -> str:

@@ -34,6 +34,7 @@ from daemon.api.volumes.views import (
 )
 from daemon.apps.projects.processes import process_apps
 from daemon.apps.volumes import requests
+from daemon.apps.volumes.repositories import BUCKET
 from daemon.apps.volumes.warnings import current_view, is_up, loss_of
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.member_status import find_member
@@ -135,7 +136,7 @@ async def check_imports(call: Call) -> ImportRoom:
         raise UsageError(f"field 'sizes' must have up to {ITEMS_MAX} names of apps, each with a number of bytes")
     view = await _latest_view(services)
     nodes = requests.check_import_room(view, sizes)
-    await check_room(services, services.chunks, services.files, sum(sizes.values()))
+    await check_room(services, services.chunks, services.files, sum(sizes.values()), BUCKET)
     return {"nodes": {app: view.name_of(node) for app, node in nodes.items()}}
 
 
@@ -169,7 +170,7 @@ async def import_volume(call: Call) -> Lines[VolumeProgress]:
     await plan()
     if size_bytes:
         requests.check_import_room(current_view(services), {app: size_bytes})
-    await check_room(services, services.chunks, services.files, size_bytes)
+    await check_room(services, services.chunks, services.files, size_bytes, BUCKET)
     upload, may_have_begun = await services.volumes.put_upload(body()), False
     try:
         begin = await plan()  # again, because the upload may have taken hours

@@ -89,6 +89,9 @@ class _Restorer:
             if not found:
                 self._client.call("PUT", f"/v1/buckets/{segment(name)}")
             changes: Json = {"expiry": []}
+            min_copies = settings.get("min_copies", 2)  # it precedes the objects, which may not fit otherwise
+            if min_copies != 2 or (found and found[0].get("min_copies", 2) != 2):
+                changes["min_copies"] = min_copies
             if settings["versioning"] != "never" or (found and found[0]["versioning"] == "on"):
                 changes["versioning"] = "on" if settings["versioning"] == "on" else "off"
             self._client.call("PATCH", f"/v1/buckets/{segment(name)}", body=changes)

@@ -173,6 +173,7 @@ def _settings(bucket: Bucket) -> dict[str, Any]:
         "quota_bytes": bucket["quota_bytes"],
         "versioning": bucket["versioning"],
         "expiry": bucket["expiry"],
+        "min_copies": bucket.get("min_copies", 2),  # a node of 0.3.0 does not send it
     }
 
 

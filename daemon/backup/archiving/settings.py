@@ -14,7 +14,7 @@ from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.records import read_records, restore_record
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 
-KINDS = ("vault", "token", "attached_server", "audit_segment")
+KINDS = ("vault", "token", "attached_server", "audit_segment", "system_bucket")
 
 
 def save(archive: SectionWriter, context: Context) -> Counts:

@@ -58,9 +58,9 @@ class S3Port:
         context = replace(self._context, find_key=partial(self._keys.find_admitted, admits), serves_unsigned=False)
         return partial(self._serve, S3App(context))
 
-    async def _check_room(self, size_bytes: int) -> None:
+    async def _check_room(self, size_bytes: int, bucket: str) -> None:
         self._core.headroom.check_addition()
-        await check_room(self._core, self._chunks, self._files, size_bytes)
+        await check_room(self._core, self._chunks, self._files, size_bytes, bucket)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self._serve(self._app, scope, receive, send)

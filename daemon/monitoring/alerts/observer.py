@@ -109,6 +109,7 @@ class Observer:
         failing = self._errors.update(trio.current_time(), counts, serving)
         return (
             *(code for code, is_true in holds.items() if is_true),
+            *self._sources.repair_backlog.conditions(),
             *(f"{HIGH_5XX}:{app}" for app in sorted(failing)),
             *self._sources.ingress.debug_pages.conditions(),
         )

@@ -206,39 +206,43 @@ async def test_nobody_sends_for_days_what_there_is_no_room_for(tmp_path: Path) -
     async with api(tmp_path) as client:
         client.offers.update({name: SimpleNamespace(weight=3 * 1024 * 1024) for name in ("a", "b", "c")})
         status, _, told = await client.ask("PUT", "/v1/buckets/photos/b", announced_bytes=5 << 40)
-        assert (status, json.loads(told)["detail"]) == (507, "the nodes have 3071 GiB free in total")
+        assert (status, json.loads(told)["detail"]) == (507, "the nodes have room for 4.5 TiB with two copies")
+        assert "freecloud storage min-copies photos 1" in json.loads(told)["hint"]
         assert client.kept() == {"a": 10}
 
 
 async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
     """Of three nodes with 3 TiB each, this one's third is taken by 30 TiB of logs."""
 
-    async def refresh() -> None:
+    async def refresh(bucket: str, *, allow_stale: bool) -> None:
         await trio.lowlevel.checkpoint()
 
     async def has_room(announced_bytes: int, held_bytes: int) -> bool:
         services = SimpleNamespace(
             ledger=SimpleNamespace(
                 state=SimpleNamespace(
-                    active_members=dict, layout=SimpleNamespace(capacities=dict.fromkeys("abc", Offer(3 << 20, True)))
+                    members={},
+                    active_members=dict,
+                    layout=SimpleNamespace(capacities=dict.fromkeys("abc", Offer(3 << 20, True))),
                 )
             ),
             identity=SimpleNamespace(node_id="a"),
             chunks=SimpleNamespace(statistics=lambda: ChunkStatistics(1, 1 << 40, 0)),
             files=SimpleNamespace(
                 indexes=SimpleNamespace(
-                    refresh_ledger=refresh, available_buckets=lambda: [SimpleNamespace(size_bytes=held_bytes)]
+                    refresh=refresh,
+                    available_buckets=lambda: [SimpleNamespace(name="logs", size_bytes=held_bytes, min_copies=2)],
                 )
             ),
         )
         try:
-            await check_room(services, services.chunks, services.files, announced_bytes)
+            await check_room(services, services.chunks, services.files, announced_bytes, "logs")
         except ExhaustedError:
             return False
         return True
 
-    assert [await has_room(size << 40, 30 << 40) for size in (2, 3)] == [True, False]
-    assert await has_room(3 << 40, 0), "what was removed a moment ago is about to go"
+    assert [await has_room(size << 40, 30 << 40) for size in (3, 4)] == [True, False]
+    assert await has_room(4 << 40, 0), "what was removed a moment ago is about to go"
 
 
 @pytest.mark.autojump

@@ -174,13 +174,17 @@ class FakeObjects:
         self.kept: dict[bytes, bytes] = {}
         self.tags: dict[bytes, bytes] = {}
 
-    async def write(self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0) -> Written:
+    async def write(
+        self, pieces: AsyncIterable[bytes], cipher: ChunkCipher, *, size_bytes: int = 0, min_copies: int = 2
+    ) -> Written:
         content = b"".join([piece async for piece in pieces])
         name = b"%072d" % len(self.kept)
         self.kept[name], self.tags[name] = content, cipher.tag_of(content)
         return Written(Content(len(content), 0, name), f"tag{len(self.kept)}")
 
-    async def rewrite(self, content: Content, old: ChunkCipher, new: ChunkCipher, *, pause_factor: float) -> Written:
+    async def rewrite(
+        self, content: Content, old: ChunkCipher, new: ChunkCipher, *, pause_factor: float, min_copies: int
+    ) -> Written:
         plain = self.kept[content.refs]
         if self.tags[content.refs] != old.tag_of(plain):
             raise DamagedError("it does not open")

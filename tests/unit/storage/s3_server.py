@@ -38,7 +38,7 @@ class MemoryCopies:
         self.chunks: dict[bytes, bytes] = {}
         self.fetch_s = 0.0
 
-    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float, min_copies: int = 2) -> None:
         self.chunks[name] = bytes(encrypted)
 
     def decrypt_local_nowait(self, name: bytes, opened: Any) -> None:
@@ -94,7 +94,7 @@ class Server:
     async def _refresh_keys(self) -> None:
         self.keys.update(self.keys_elsewhere)
 
-    async def _check_room(self, size_bytes: int) -> None:
+    async def _check_room(self, size_bytes: int, bucket: str) -> None:
         if size_bytes >= self.room_bytes:
             raise ExhaustedError("not enough space", code="limit.room")
 

@@ -13,7 +13,6 @@ import trio
 import trio.testing
 
 from consensus.layout.table import COPIES
-from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, UnavailableError
 from mesh.job import Jobs
 from mesh.rpc.failures import leaves_of
@@ -286,7 +285,7 @@ async def test_who_takes_no_copy_is_not_sent_all_of_them(tmp_path: Path) -> None
         def refuse(name: bytes, encrypted: bytes) -> None:
             nonlocal tries
             tries += 1
-            raise NoSpace("the disk is full")
+            raise UnavailableError("it is shutting down")
 
         full.chunk_store.put = refuse  # type: ignore[method-assign]
         for number in range(5):
@@ -297,7 +296,7 @@ async def test_who_takes_no_copy_is_not_sent_all_of_them(tmp_path: Path) -> None
         assert tries <= 2, "one by each who gives"
         assert made[0].repair_worker.missing_copies() + made[1].repair_worker.missing_copies() == {full.id: 5}
         assert None in (made[0].repair_worker.left_s(), made[1].repair_worker.left_s()), (
-            "nobody knows when there will be room"
+            "nobody knows when it will take them"
         )
 
 

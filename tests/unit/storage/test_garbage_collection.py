@@ -68,7 +68,7 @@ def upkeep_of(store: LazyChunkStore, files: Needed, others: Any = None, **more: 
         "note": lambda kind, text: None,
         **more,
     }
-    return RepairWorker(me, store, others, files, lone_uploads(), ledger, **told)  # type: ignore[arg-type]
+    return RepairWorker(me, store, others or Others(), files, lone_uploads(), ledger, **told)  # type: ignore[arg-type]
 
 
 @pytest.mark.autojump
@@ -125,11 +125,13 @@ class Others:
     def __init__(self) -> None:
         self.given: list[NodeId] = []
         self.is_rationed = lambda node_id: False
+        self.refused_by = lambda node_id: None
+        self.only_copies = 0
 
     async def query(self, node_id: NodeId, names: Sequence[bytes], *, deadline: float) -> ChunksHeld:
         return ChunksHeld(tuple([node_id in self.given for _ in names]), agrees=True)
 
-    async def store_on(self, node_id: NodeId, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+    async def store_on(self, node_id: NodeId, name: bytes, encrypted: bytes, *, deadline: float, kind: object) -> None:
         self.given.append(node_id)
 
 

@@ -32,7 +32,7 @@ class Kept:
         self.came = trio.Event()
         self.go_on = trio.Event()
 
-    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float, min_copies: int = 2) -> None:
         self.chunks[name] = encrypted
         await self._wait()
 

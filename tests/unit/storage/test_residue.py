@@ -30,7 +30,7 @@ class OnlyHolder:
     def __init__(self, store: LazyChunkStore) -> None:
         self._store = store
 
-    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float) -> None:
+    async def replicate(self, name: bytes, encrypted: bytes, *, deadline: float, min_copies: int = 2) -> None:
         self._store.put(name, encrypted)
 
     def decrypt_local_nowait(self, name: bytes, unseal: Decrypt) -> Plain:

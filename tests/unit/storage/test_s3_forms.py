@@ -205,7 +205,7 @@ async def test_the_quota_applies(tmp_path, size):
 async def test_a_key_that_is_revoked_during_the_upload_stores_nothing(tmp_path):
     server, body = await s3_server(tmp_path), encoded(signed(), bytes(2_000_000))
 
-    async def revoke(size_bytes):
+    async def revoke(size_bytes, bucket):
         server.keys.clear()
 
     server.app = S3App(replace(server.app._context, check_room=revoke))

@@ -17,7 +17,7 @@ class Link:
     def __init__(self, seconds):
         self.seconds, self.in_flight, self._busy = list(seconds), [], trio.Lock()
 
-    async def replicate(self, name, encrypted, *, deadline):
+    async def replicate(self, name, encrypted, *, deadline, min_copies):
         with trio.fail_after(STORE_S):
             async with self._busy:
                 await trio.sleep(self.seconds.pop(0))
@@ -29,7 +29,7 @@ async def upload(link):
         for _ in range(len(link.seconds)):
             yield b"chunk"
 
-    return await Objects(link)._store_all(chunks(), Mock())
+    return await Objects(link)._store_all(chunks(), Mock(), 2)
 
 
 async def test_a_fast_link_gets_the_whole_window():

@@ -31,6 +31,7 @@ class Bucket(TypedDict):
     incomplete_uploads: int  # Number of multipart uploads that are neither completed nor aborted
     incomplete_upload_bytes: int  # Size of their parts
     quota_bytes: int | None  # Maximum total size; null for no quota
+    min_copies: int  # 2, or 1 if an upload may have one copy when there is no room for two
     public: bool  # Whether anyone may read its objects
     website: bool  # Whether it is also served as a website
 

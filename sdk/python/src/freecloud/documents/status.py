@@ -122,12 +122,13 @@ class SeenNode(TypedDict):
 
 
 class Tolerance(TypedDict):
-    """The running nodes that the mesh can and cannot lose now without losing its quorum or PostgreSQL."""
+    """The running nodes that the mesh can and cannot lose now without losing its quorum, PostgreSQL or files."""
 
     can_lose: list[str]  # Names of the trusted nodes of which any one may fail
     can_stop: bool  # Whether the responding node knows no obstacle to stopping
     needs: list[str]  # Names of the voters, relays and PostgreSQL members whose failure would stop writes
     failures: int  # Number of voters that may fail at the same time
+    files_need: list[str]  # Names of the nodes that may have the only reachable copy of a file, for lack of room
 
 
 class PartTimeCopy(TypedDict):

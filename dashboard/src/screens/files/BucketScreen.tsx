@@ -1,4 +1,4 @@
-import { Archive, FolderPlus, FolderUp, Globe, History, Link2, Upload } from "lucide-react";
+import { Archive, Copy, FolderPlus, FolderUp, Globe, History, Link2, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -14,7 +14,7 @@ import { formatBytes, plural } from "@/lib/format";
 import { MissingScope } from "@/screens/credentials/MissingScope";
 import { DropOverlay } from "@/screens/files/DropOverlay";
 import { FolderCard } from "@/screens/files/FolderCard";
-import { NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs";
+import { CopiesDialog, NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs";
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
 import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
@@ -45,6 +45,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   const [isPublishing, setPublishing] = useState(false);
   const [isListingLinks, setListingLinks] = useState(false);
   const [isSettingVersioning, setSettingVersioning] = useState(false);
+  const [isSettingCopies, setSettingCopies] = useState(false);
   const published = usePublicBuckets();
   const publicSettings = published.find(bucket);
   const fileChooser = useRef<HTMLInputElement>(null);
@@ -84,6 +85,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
       >
         <History /> Versioning
       </ActionButton>
+      <ActionButton
+        scope="data"
+        variant="outline"
+        disabled={isAllowed && !facts}
+        onClick={() => setSettingCopies(true)}
+      >
+        <Copy /> Copies
+      </ActionButton>
       <ActionButton scope="data" variant="outline" onClick={() => setNamingFolder(true)}>
         <FolderPlus /> New folder
       </ActionButton>
@@ -109,6 +118,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
       badge={
         <>
           {facts?.versioning === "on" && <Badge>Versioned</Badge>}
+          {facts?.min_copies === 1 && <Badge tone="warning">One copy allowed</Badge>}
           <PublicBadge settings={publicSettings} />
         </>
       }
@@ -151,6 +161,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
           isVersioned={facts?.versioning === "on"}
           onChanged={found.reload}
           onClose={() => setSettingVersioning(false)}
+        />
+      )}
+      {isSettingCopies && facts && (
+        <CopiesDialog
+          bucket={bucket}
+          minCopies={facts.min_copies}
+          onChanged={found.reload}
+          onClose={() => setSettingCopies(false)}
         />
       )}
       {isNamingFolder && <NewFolderDialog bucket={bucket} folder={folder} onClose={() => setNamingFolder(false)} />}

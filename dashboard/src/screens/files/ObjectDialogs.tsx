@@ -100,6 +100,31 @@ export function VersioningDialog({ bucket, isVersioned, onChanged, onClose }: Ch
   );
 }
 
+export function CopiesDialog(props: DialogProps & { minCopies: number; onChanged: () => void }) {
+  const { bucket, onChanged, onClose } = props;
+  const allowsOne = props.minCopies === 1;
+  const wanted = allowsOne ? 2 : 1;
+  const perform = async () => {
+    await call(api.PATCH("/v1/buckets/{bucket}", { params: { path: { bucket } }, body: { min_copies: wanted } }));
+    onChanged();
+    return `${bucket} ${allowsOne ? "needs two copies" : "allows one copy"}`;
+  };
+  return (
+    <ActionDialog
+      title={allowsOne ? "Require two copies?" : "Allow one copy?"}
+      description={
+        allowsOne
+          ? "Uploads without room for two copies are refused. Files that have one copy get a second when there is room."
+          : "Files still get two or three copies where there is room. A file with one copy is lost if its disk fails."
+      }
+      command={command("storage", "min-copies", bucket, String(wanted))}
+      submitLabel={allowsOne ? "Require two copies" : "Allow one copy"}
+      perform={perform}
+      onClose={onClose}
+    />
+  );
+}
+
 /** Open a folder that has no files yet. Nothing is stored, because a folder is only a common prefix of keys. */
 export function NewFolderDialog({ bucket, folder, onClose }: DialogProps & { folder: string }) {
   const [typed, setTyped] = useState("");

@@ -92,5 +92,6 @@ function HolderBadge({ holder }: { holder: HolderState }) {
   if (!holder.answers) return <Badge tone="danger">Not responding</Badge>;
   if (holder.missing > 0) return <Badge tone="warning">{plural(holder.missing, "copy", "copies")} missing</Badge>;
   if (holder.awaited > 0) return <Badge tone="accent">Receiving {formatBytes(holder.awaited_bytes)}</Badge>;
+  if (holder.room_for !== "all") return <Badge tone="warning">Short of room</Badge>;
   return <Badge tone="success">Up to date</Badge>;
 }

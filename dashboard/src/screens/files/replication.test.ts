@@ -1,10 +1,11 @@
 import { expect, test } from "vitest";
 
 import { findingsOf } from "@/screens/files/replication";
-import type { FilesStatus } from "@sdk/schema";
+import type { FilesStatus, HolderState } from "@sdk/schema";
 
-function holder(node: string, answers = true) {
-  return { node, zone: "", partitions: 1024, awaited: 0, awaited_bytes: 0, missing: 0, answers };
+function holder(node: string, answers = true): HolderState {
+  const room = { room_for: "all", only_copies: 0 } as const;
+  return { node, zone: "", partitions: 1024, awaited: 0, awaited_bytes: 0, missing: 0, answers, ...room };
 }
 
 function labels(changes: Partial<FilesStatus>): string[] {
@@ -19,6 +20,10 @@ test("a healthy mesh has no findings", () => {
 
 test("a single node is not called healthy", () => {
   expect(labels({ holders: [holder("a")] })).toEqual(["1 copy"]);
+});
+
+test("copies that have no room are reported", () => {
+  expect(labels({ two_copies: 5 })).toEqual(["Short of room"]);
 });
 
 test("the most serious finding comes first", () => {

@@ -27,6 +27,9 @@ export function findingsOf(status: FilesStatus): Finding[] {
   );
   add(silent.length > 0, "warning", "Degraded", `The copies on ${silent.join(", ")} cannot be reached.`);
   add(isLeaderless, "warning", "Degraded", "Some buckets have no leader and cannot accept writes.");
+  const noRoom = "because there is no room for more. Add a node or disk space.";
+  add(status.one_copy > 0, "warning", "Short of room", `Some files have only one copy, ${noRoom}`);
+  add(status.two_copies > 0, "warning", "Short of room", `Some files have only two copies, ${noRoom}`);
   add(missing > 0, "warning", "Repairing", `Restoring ${plural(missing, "missing copy", "missing copies")}.${left}`);
   add(
     damaged > 0,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.hosted import add_remove_flags, add_verbs, remove_node
+from cli.commands.main_node import add_main_verb
 from cli.commands.node_replacement import add_replace_verb
 from cli.commands.node_roles import add_set_verb
 from cli.commands.node_traffic import traffic_fields
@@ -82,6 +83,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     floating = verb(place, "keepalived", summary, print_keepalived, "freecloud nodes keepalived 192.168.1.50")
     floating.add_argument("address", metavar="ADDRESS", help="unused IPv4 address of the LAN, the same on every node")
     add_set_verb(place)
+    add_main_verb(place)
     add_verbs(place)
 
 

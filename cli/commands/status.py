@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.commands.app_uses import describe_networks
+from cli.commands.main_node import describe_main_node
 from cli.options import client_of, common, verbose
 from cli.versions import mismatch_warning, version_fields
 from daemon.client import too_old
@@ -57,6 +58,7 @@ def run(options: argparse.Namespace) -> int:
             **({} if node.get("timing", "default") == "default" else {"timing": node["timing"]}),
             "nodes": _counts(status["nodes"], sum(each["asleep"] for each in status["sees"])),
             "peers": _sees(status["sees"]),
+            **({"main node": describe_main_node(status["main_node"])} if "main_node" in status else {}),
             **({"can lose": _tolerance(status["tolerance"])} if "tolerance" in status else {}),
             **_can_stop(status),
             **({"part-time": "; ".join(map(_copy, status["part_time"]))} if "part_time" in status else {}),

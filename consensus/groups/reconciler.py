@@ -164,7 +164,7 @@ class MembershipReconciler:
             return True
         raft = self._group.status().raft if self._group.is_leader else None
         if raft is None:
-            self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
+            self._hand_over_s = HAND_OVER_S  # the pause stays, because the successor may hand the group back
         step = None if raft is None else self._step(raft, ledger, of_ledger)
         if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
             self.again_at, self._pause_s = NO_DEADLINE, POLL_S_MIN

@@ -211,7 +211,8 @@ class Election:
 
     def _may_grant(self) -> bool:
         """Check the right to vote. A main node that is alone votes for no other, whose log may be of another branch."""
-        return self.may_vote and self._core.members.current.solo is None
+        current = self._core.members.current
+        return self.may_vote and not (current.solo is not None and current.is_voter(self._core.me))
 
     def answer_vote(self, sender: NodeId, request: VoteRequest) -> None:
         """Grant at most one vote per term, to an up-to-date candidate, and send it once durable (thesis §3.6.1)."""

@@ -28,6 +28,7 @@ def left_behind(
         "labels": listed(f"{each.name} {key}={value}" for each in trusted for key, value in each.labels),
         "zones": listed({each.zone for each in trusted if each.zone}),
         "part_time": listed(each.name for each in trusted if each.is_part_time),
+        "wait_for_both": state.mesh is not None and state.mesh.waits_for_both,
         "expose_all": names(each.node_id for each in records if each is not None and each.expose == "all"),
         "standalone": names(state.standalone.nodes),
         "allowances": names(node for node, each in state.traffic.records.items() if each.allowance_bytes is not None),

@@ -74,18 +74,20 @@ def tolerance_notice(members: Collection[Member], removed: Member) -> str:
     if len(others) == 1:
         return f"{without} no failure: new data is acknowledged when only {others[0]} has it"
     if len(others) == 2:
-        return f"{without} no failure: writes stop whenever {' or '.join(sorted(others))} is down"
+        return f"{without} no failure of its main node, which is {' or '.join(sorted(others))}"
     if voter_count(len(others)) < voter_count(len(others) + 1):
         return f"{without} the failure of one node instead of two"
     return ""
 
 
-def size_warning(members: Collection[Member]) -> str:
+def size_warning(members: Collection[Member], *, has_main_node: bool = False) -> str:
     """Describe the limits of a mesh with fewer than three always-on nodes, or return ""."""
     always_on = [member.name for member in members if member.is_always_on]
     has_part_time = any(member.is_part_time for member in members)
     if len(always_on) == 2:
         nodes = "always-on nodes" if has_part_time else "nodes"
+        if has_main_node:
+            return f"only two {nodes}: the loss of the main node stops writes until `freecloud recover`; add a third"
         return (
             f"only two {nodes}: data survives the loss of one, but writes need both; add a third to tolerate a failure"
         )
@@ -108,9 +110,9 @@ def join_notice(members: Collection[Member], joined: NodeId) -> str:
         return ""
     if me.is_always_on and len(others) == 1:
         return (
-            f"the mesh now has two always-on nodes: data survives the loss of one, but while either is off, the "
-            f"other refuses SQL reads, writes and uploads. Add a third node; or if {me.name} sleeps or is often off, "
-            f"run {part_time_command(me.name)} (or the same for {others[0]})"
+            f"the mesh now has two always-on nodes, and both get every write. By default {others[0]} is the main "
+            f"node, which continues alone while {me.name} is off; if {others[0]} is lost, run `freecloud recover` "
+            f"here. If {me.name} sleeps or is often off, run {part_time_command(me.name)}"
         )
     if not me.is_part_time:
         return ""

@@ -130,6 +130,17 @@ class Tolerance(TypedDict):
     files_need: list[str]  # Names of the nodes that may have the only reachable copy of a file, for lack of room
 
 
+class MainNode(TypedDict):
+    """The roles in a mesh of two always-on nodes, whose main node continues alone while the second is away."""
+
+    main: str | None  # Name of the main node; null in another mesh, or if writes wait for both nodes
+    second: str | None  # Name of the other node; null if `main` is
+    is_alone: bool  # Whether the second node is away or catching up, so that writes have one copy
+    preferred: str | None  # The node that gets the role when both run; null until this node has the cluster state
+    wait_for_both: bool  # Whether the owner has chosen to refuse writes while either of two nodes is away
+    is_changing: bool  # Whether the role is moving, or a change of `wait_for_both` has yet to take effect
+
+
 class PartTimeCopy(TypedDict):
     """The state of a part-time node's copy of the data, as far as the responding node knows."""
 
@@ -189,6 +200,7 @@ class Status(TypedDict):
     mesh: Mesh  # Its mesh
     quorum: Quorum  # State of the quorum
     tolerance: NotRequired[Tolerance]  # The nodes that may fail; absent without a quorum and on an untrusted node
+    main_node: NotRequired[MainNode]  # Absent unless the mesh has two always-on nodes and a main node
     part_time: NotRequired[list[PartTimeCopy]]  # The copies on part-time nodes; absent if there is none
     nodes: NodeCounts  # Number of nodes in each state
     sees: list[SeenNode]  # The other nodes

@@ -39,6 +39,7 @@ from daemon.api.cluster import (
     groups,
     hosted,
     leaving,
+    main_node,
     nodes,
     recovery,
     standalone,
@@ -106,6 +107,12 @@ from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, DIRECT
 # In each function below, `s` is the node's `Services`.
 FEATURES = (
     Feature("members", (*status.OPERATIONS, *nodes.OPERATIONS), node_hooks=lambda _: stop_check.NODE_HOOKS),
+    Feature(
+        "main node",
+        main_node.OPERATIONS,
+        warnings={"the main node": main_node.status_warnings},
+        extend_status=main_node.extend_status,
+    ),
     Feature(
         "traffic allowances",
         allowances.OPERATIONS,

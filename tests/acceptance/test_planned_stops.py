@@ -172,9 +172,10 @@ def test_five_stopped_nodes_restart_without_the_last_one(mesh: Cluster) -> None:
 
 
 @pytest.mark.nightly
-def test_one_of_two_nodes_keeps_working_only_if_the_other_was_drained_first(mesh: Cluster) -> None:
+def test_one_of_two_that_wait_for_both_works_only_if_the_other_was_drained_first(mesh: Cluster) -> None:
     data = filled(mesh, 2)
     first, second = mesh.nodes
+    ok(first, "nodes", "main", "--wait-for-both")
     said = ok(second, "down").err
     assert NO_QUORUM in said and "`freecloud nodes drain NAME` for n2" in said
     wait_until("no quorum", lambda: not first.status()["quorum"]["has_quorum"])

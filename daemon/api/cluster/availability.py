@@ -9,7 +9,7 @@ import trio
 
 from consensus.ledger.records import Member
 from consensus.raft.messages import Configuration
-from consensus.raft.quorum import is_quorum
+from consensus.raft.quorum import can_continue
 from daemon.api.cluster.stop_check import check_stop
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
@@ -42,16 +42,16 @@ def add_availability(services: Services, status: Status) -> None:
 def needed_nodes(
     groups: Sequence[Configuration], live: Collection[NodeId], relayed: Mapping[NodeId, Collection[NodeId]]
 ) -> set[NodeId]:
-    """Return the nodes whose failure would end the quorum of a Raft group that has one.
+    """Return the nodes whose failure would end the work of a Raft group: its quorum, or its main node.
 
     Args:
         relayed: For each relay that no other can replace, the nodes that are reached only through it.
     """
     needed = set()
     for group in groups:
-        if is_quorum(group, [*live]):
+        if can_continue(group, [*live]):
             for node in {*group.all_voters(), *relayed}.intersection(live):
-                if not is_quorum(group, [*set(live).difference([node], relayed.get(node, ()))]):
+                if not can_continue(group, [*set(live).difference([node], relayed.get(node, ()))]):
                     needed.add(node)
     return needed
 
@@ -141,8 +141,10 @@ def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[s
     me, always_on = services.identity.node_id, sum(member.is_always_on for member in members.values())
     # A machine that is away itself sees the others go down.
     is_steady = me in members and members[me].is_always_on and not battery(me)
-    found = []
+    found, pair = [], services.ledger.pair
     for node in services.ledger.quorum().voters:
+        if pair is not None and node == pair.second:
+            continue  # its absence stops nothing
         if node in members and members[node].is_always_on and observed(services, node).state != "down":
             absences = count_absences(services.gossip.history(node), wall_ms()) if is_steady and node != me else 0
             found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))

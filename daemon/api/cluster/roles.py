@@ -10,6 +10,7 @@ import trio
 from consensus.groups.placement import desired_voters
 from consensus.ledger.apply_members import last_always_on_refusal
 from consensus.ledger.ledger_entries import ChangeMember, Refused
+from consensus.ledger.main_node import uses_main_node
 from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_eligible, voter_count
 from daemon.api.body import json_of
@@ -98,7 +99,8 @@ def _check_running(services: Services, member: Member) -> None:
 async def _role_document(services: Services, member: Member) -> NodeRole:
     state = services.ledger.state
     pending = _moving_votes(services, member)
-    warnings = [text] if (text := size_warning(state.active_members().values())) else []
+    size = size_warning(state.active_members().values(), has_main_node=uses_main_node(state))
+    warnings = [size] if size else []
     if member.is_part_time:
         table = state.layout.table
         places = range(len(table.places)) if table is not None and member.node_id in table.nodes else ()

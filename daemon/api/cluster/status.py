@@ -9,6 +9,7 @@ from math import inf
 
 import trio
 
+from consensus.ledger.main_node import uses_main_node
 from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from consensus.ledger.voters import is_stopping
 from consensus.replica.epochs import epoch_number
@@ -295,7 +296,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append(notice)
     if notice := services.registration_notice():
         found.append(notice)
-    if warning := size_warning(state.active_members().values()):
+    if warning := size_warning(state.active_members().values(), has_main_node=uses_main_node(state)):
         found.append(warning)
     quorum = services.ledger.quorum()
     if not quorum.has_leader:

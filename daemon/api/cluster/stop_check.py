@@ -9,9 +9,10 @@ import trio
 
 from consensus.groups.placement import desired_voters
 from consensus.groups.recovery import POSITIONS, GroupPositionsRequest
+from consensus.ledger.main_node import Pair, is_staying
 from consensus.ledger.voters import is_eligible, voter_count
 from consensus.raft.messages import Configuration
-from consensus.raft.quorum import is_quorum
+from consensus.raft.quorum import can_continue, is_quorum
 from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.operations import Call, Operation
@@ -71,7 +72,7 @@ def _check_quorums(services: Services, report: StopReport) -> None:
     if members[me].is_part_time and me not in ledger.configuration.all_voters():
         return
     if ledger.leader is None:
-        if is_quorum(ledger.configuration, [*report.present]):
+        if can_continue(ledger.configuration, [*report.present]):
             report.wait("quorum", "the voters have not elected a leader yet")
         else:
             report.needs("quorum", "the mesh has no quorum", set(ledger.configuration.all_voters()) - report.present)
@@ -80,6 +81,9 @@ def _check_quorums(services: Services, report: StopReport) -> None:
         report.wait("node", notice)
     if len(members) == 1:
         report.cost("quorum", "this is the only node, so nothing is served until it returns")
+        return
+    if (pair := ledger.pair) is not None:
+        _check_pair(services, report, pair)
         return
     eligible = {node for node, member in members.items() if is_eligible(member)} & report.present
     is_growing = voter_count(len(eligible)) > len(ledger.configuration.voters)
@@ -90,6 +94,23 @@ def _check_quorums(services: Services, report: StopReport) -> None:
         is_changing = bool((desired_voters(slot, ledger.state, voters) - voters) & report.present)
         if is_changing or configuration != ledger.configuration:
             _check_group(report, "files", "the index of the files", configuration, is_changing=is_changing)
+
+
+def _check_pair(services: Services, report: StopReport, pair: Pair) -> None:
+    """Check that the other node of two can continue alone. A main node that stops hands its role over first."""
+    if report.me not in (pair.main, pair.second) or (pair.is_alone and report.me == pair.second):
+        return
+    other = pair.second if report.me == pair.main else pair.main
+    groups = [
+        services.ledger.configuration,
+        *(hosted.group.configuration for hosted in services.groups.hosted.values()),
+    ]
+    if other not in report.present or not is_staying(services.ledger.state.members[other]):
+        report.needs("quorum", "without this node the mesh would take no writes", [other])
+    elif any(each.is_joint or other not in each.voters for each in groups):
+        report.wait("quorum", f"{report.names([other])} is catching up")
+    else:
+        report.cost("quorum", f"writes have one copy, on {report.names([other])}, until this node returns")
 
 
 def _check_group(

@@ -84,12 +84,16 @@ def _quorum_warnings(services: Services) -> list[str]:
     def names(nodes: Iterable[NodeId]) -> str:
         return ", ".join(sorted(members[node].name for node in nodes if node in members))
 
+    pair = services.ledger.pair
+    if pair is not None and not pair.is_alone and {pair.main, pair.second} - {me} <= live:
+        others = {pair.main, pair.second} - {me}
+        return [f"writes have one copy, on {names(others)}, until this node returns"] if len(others) == 1 else []
     if _ends_quorum(services):
         stopped = [node for node in quorum.voters if node in members and is_stopping(members[node])]
         advice = ""
         if all(members[node].is_part_time for node in running):
             advice = f". {names(running)} cannot take over, as part-time nodes do not vote"
-        elif me in stopped:
+        elif me in stopped and pair is None:
             advice = (
                 f". To keep {names(running)} writable instead, start this node, run `freecloud nodes drain NAME` for "
                 f"{names(stopped)}, and stop it again"

@@ -18,6 +18,7 @@ ADVICE = {
     "labels": "the labels of the old nodes are not restored ({}); set them with `freecloud nodes label`",
     "zones": "the zones of the old nodes are not restored ({}); start the new nodes with `--zone`",
     "part_time": "the part-time nodes of the old mesh ({}) are not restored; join them again with `--part-time`",
+    "wait_for_both": "in the old mesh, writes waited for both of two nodes; run `freecloud nodes main --wait-for-both`",
     "expose_all": "the old nodes {} served private apps to everyone; the new ones do so only with `--expose all`",
     "standalone": "the hosted nodes {} were standalone; set that up again with `freecloud nodes standalone`",
     "allowances": "the traffic allowances of the hosted nodes {} are not restored; see `freecloud nodes set`",

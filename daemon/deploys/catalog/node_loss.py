@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.main_node import uses_main_node
 from daemon.backup.schedule.messages import RECORD as BACKUP_SCHEDULE
 from scheduler.manifest.manifest import Manifest, show_duration
 
@@ -30,7 +31,8 @@ def node_loss(state: LedgerState, members: Mapping[str, Manifest]) -> list[str]:
         lines.append(_database_loss(state, len(nodes)))
     lines = lines or ["it has no volume, so another node starts it again and no data is lost"]
     if len(nodes) < QUORUM_NODES:
-        lines.append("with two always-on nodes, the loss of one can stop the mesh until `freecloud recover`")
+        lost = "the main node" if uses_main_node(state) else "either"
+        lines.append(f"with two always-on nodes, the loss of {lost} stops the mesh until `freecloud recover`")
     return lines
 
 
@@ -54,5 +56,7 @@ def _volume_loss(state: LedgerState, manifest: Manifest) -> str:
 def _database_loss(state: LedgerState, nodes: int) -> str:
     server = state.postgres.server
     after = "moves to another node by itself" if nodes >= QUORUM_NODES else "takes no writes until the node returns"
+    if nodes < QUORUM_NODES and uses_main_node(state):
+        after = "continues on the main node"
     when = "" if server is not None and server.standby is not None else "once its standby has been copied, "
     return f"{when}the PostgreSQL database loses no commit with a node, and {after}"

@@ -31,6 +31,8 @@ _WARNINGS = {
     (findings.NODE_DOWN, None): r"{} (is down|did not wake);",
     (findings.DISK_FULL, None): r"the disk of {} is full;",
     (findings.NO_QUORUM, ""): r"no quorum:(?!.*this node's address)|this node cannot reach any other voter",
+    (findings.ONE_COPY, ""): r"writes have one copy",
+    (findings.NEWER_DATA, None): r"the main node was rolled back, and {} has stopped",
     (findings.APP_FAILING, None): r"{}: (release \d+ failed|\d+ of \d+ replicas healthy);",
     (
         findings.BACKUP_FAILED,

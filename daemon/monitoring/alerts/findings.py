@@ -14,6 +14,7 @@ BACKUP_FAILED, DEPLOY_FAILED = "backup-failed", "deploy-failed"
 CERTIFICATE_FAILED, CERTIFICATE_EXPIRING = "certificate-failed", "certificate-expiring"
 SNAPSHOT_OVERDUE, DNS_FAILED = "snapshot-overdue", "dns-failed"
 PAUSED_AFTER_RESTORE = "paused-after-restore"
+ONE_COPY, NEWER_DATA = "one-copy", "newer-data"
 
 CRITICAL, WARNING = "critical", "warning"
 

@@ -13,12 +13,13 @@ from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import wall_ms
 from daemon.cluster.allowances import shortages
 from daemon.cluster.core import NodeCore
-from daemon.cluster.member_status import observed
+from daemon.cluster.member_status import live_members, observed
 from daemon.documents.apps import Replica
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.certificate_rules import certificate_problems, check_certificates
 from daemon.monitoring.alerts.error_rates import ErrorRates
 from daemon.monitoring.alerts.findings import DISK_FULL, FILES, HIGH_5XX, MISSING_COPIES, WARNING, Finding, Observation
+from daemon.monitoring.alerts.main_node_rules import main_node_problems
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from daemon.monitoring.alerts.shard_copies import count_short_shards
 from daemon.monitoring.alerts.sources import AlertSources
@@ -53,6 +54,8 @@ class Observer:
             quorum, names = core.ledger.quorum(), {key: each.name for key, each in state.members.items()}
             voters, reached = ([names.get(each, each) for each in ids] for ids in (quorum.voters, quorum.reached))
             rules.check_quorum(seen, names.get(core.identity.node_id, core.config.name), voters, reached)
+        for problem in main_node_problems(state, core.ledger.pair, live_members(core)):
+            seen.add(problem)
         replicas: dict[str, list[Replica]] = defaultdict(list)
         for assignment in state.assignments.values():
             replicas[assignment.app].append(

@@ -79,7 +79,7 @@ def test_only_always_on_nodes_count_towards_the_size_of_a_mesh():
     ("count", "expected"),
     [
         (2, "without a, the mesh tolerates no failure: new data is acknowledged when only b has it"),
-        (3, "without a, the mesh tolerates no failure: writes stop whenever b or c is down"),
+        (3, "without a, the mesh tolerates no failure of its main node, which is b or c"),
         (4, ""),
         (5, "without a, the mesh tolerates the failure of one node instead of two"),
         (6, ""),

@@ -1,13 +1,16 @@
 import { Badge } from "@/components/ui/badge";
+import { useLive } from "@/live/topics";
 import { stateName, stateTone } from "@/screens/nodes/describe";
 import type { Node } from "@sdk/schema";
 
 export function StateBadges({ node }: { node: Node }) {
+  const isMain = useLive("status").data?.main_node?.main === node.name;
   return (
     <>
       <Badge tone={stateTone(node)} dot>
         {stateName(node)}
       </Badge>
+      {isMain && <Badge title="Continues alone while the other node is away">main</Badge>}
       {!node.direct && node.state !== "down" && !node.asleep && (
         <Badge tone="warning" title="Only other nodes can reach it">
           indirect

@@ -1,9 +1,10 @@
-import { CircleOff, Ellipsis, type LucideIcon, Radar, RefreshCw, Sun, Tags, Trash2, Undo2 } from "lucide-react";
+import { CircleOff, Crown, Ellipsis, type LucideIcon, Radar, RefreshCw, Sun, Tags, Trash2, Undo2 } from "lucide-react";
 
 import { useBlocked } from "@/components/actions";
 import { Button } from "@/components/ui/button";
 import { DropdownMenu, DropdownMenuItem, DropdownMenuSeparator } from "@/components/ui/dropdown-menu";
-import { DrainDialog, ReachDialog, RemoveDialog } from "@/screens/nodes/actions/dialogs";
+import { useLive } from "@/live/topics";
+import { DrainDialog, MainNodeDialog, ReachDialog, RemoveDialog } from "@/screens/nodes/actions/dialogs";
 import { RefreshDialog, RemoveHostedDialog, WakeDialog } from "@/screens/nodes/actions/hostedDialogs";
 import { LabelsDialog } from "@/screens/nodes/actions/LabelsDialog";
 import { canWake } from "@/screens/nodes/describe";
@@ -13,7 +14,7 @@ import type { Node } from "@sdk/schema";
 /** An action that the user has chosen, and the node as it was at that moment. */
 export interface NodeRequest {
   node: Node;
-  action: "labels" | "drain" | "undrain" | "reach" | "wake" | "refresh" | "remove";
+  action: "labels" | "main" | "drain" | "undrain" | "reach" | "wake" | "refresh" | "remove";
 }
 
 interface MenuProps {
@@ -42,6 +43,7 @@ export function NodeMenu({ outlined, ...props }: MenuProps & { outlined?: boolea
 function MenuItems({ node, onRequest }: MenuProps) {
   const blocked = useBlocked("admin");
   const hasService = useServices().data?.services.some((service) => service.id === node.id);
+  const alwaysOn = useLive("nodes").data?.nodes.filter((each) => each.trusted && !each.part_time).length;
   const reachBlocked = useBlocked("admin", false);
   const reason = blocked ?? (node.self ? "To remove this node, open the dashboard on another one." : undefined);
   const item = (action: NodeRequest["action"], Icon: LucideIcon, label: string, disabled: unknown) => (
@@ -58,6 +60,7 @@ function MenuItems({ node, onRequest }: MenuProps) {
     <>
       {canWake(node) && item("wake", Sun, "Wake", blocked)}
       {item("labels", Tags, "Edit labels", blocked)}
+      {node.trusted && !node.part_time && alwaysOn === 2 && item("main", Crown, "Make the main node", blocked)}
       {node.draining
         ? item("undrain", Undo2, "Return to service", blocked)
         : item("drain", CircleOff, "Drain", blocked)}
@@ -80,6 +83,8 @@ export function NodeDialog({ request: { node, action }, onClose, onRemoved }: No
   switch (action) {
     case "labels":
       return <LabelsDialog node={node} onClose={onClose} />;
+    case "main":
+      return <MainNodeDialog node={node} onClose={onClose} />;
     case "drain":
     case "undrain":
       return <DrainDialog node={node} on={action === "drain"} onClose={onClose} />;

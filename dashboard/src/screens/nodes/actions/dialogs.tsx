@@ -58,6 +58,33 @@ export function DrainDialog({ node, on, onClose }: DialogProps & { on: boolean }
   );
 }
 
+export function MainNodeDialog({ node, onClose }: DialogProps) {
+  const current = useQuery(node.id, (signal) => call(api.GET("/v1/main-node", { signal }))).data;
+  const [choice, setChoice] = useState<boolean>();
+  const waits = choice ?? current?.wait_for_both ?? false;
+  const perform = async () => {
+    await call(api.POST("/v1/main-node", { body: { node: node.id, wait_for_both: waits } }));
+    return waits ? "Writes wait for both nodes" : `${node.name} is becoming the main node`;
+  };
+  return (
+    <ActionDialog
+      title={`Make ${node.name} the main node?`}
+      description={`The main node continues alone while the other is away.${current?.main ? ` It is ${current.main} now.` : ""}`}
+      command={command("nodes", "main", node.name, waits ? "--wait-for-both" : "--continue-alone")}
+      submitLabel="Save"
+      canSubmit={!!current}
+      perform={perform}
+      onClose={onClose}
+    >
+      <Checkbox
+        label="Refuse writes while either node is away, so that none has a single copy"
+        checked={waits}
+        onChange={(event) => setChoice(event.target.checked)}
+      />
+    </ActionDialog>
+  );
+}
+
 export function ReachDialog({ node, onClose }: DialogProps) {
   const [text, setText] = useState("");
   const address = text.trim();

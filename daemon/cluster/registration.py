@@ -154,7 +154,8 @@ class Registration:
         with trio.move_on_after(NO_QUORUM_S - SILENT_WAIT_S):
             await self._decided.wait()
         quorum = ledger.quorum()
-        if len(quorum.reached) - self.clone_guard.is_suspected >= quorum.needed:
+        is_main = ledger.configuration.main == self._me and not self.may_have_clone  # it will continue alone
+        if is_main or len(quorum.reached) - self.clone_guard.is_suspected >= quorum.needed:
             with trio.move_on_after(REGISTER_S):
                 await self._decided.wait()
 

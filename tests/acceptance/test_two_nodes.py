@@ -111,7 +111,7 @@ def test_each_node_stops_in_turn_and_the_first_gets_its_role_back(mesh: Cluster)
 def test_the_owner_chooses_the_main_node_or_the_waiting(mesh: Cluster) -> None:
     data = filled(mesh, 2)
     first, second = mesh.nodes
-    assert "no node" in first.run("nodes", "main", "nobody").err
+    assert "not found" in first.run("nodes", "main", "nobody").err
     assert ok(first, "nodes", "main", "n2").out == "the main node is n2, which continues alone if n1 is lost\n"
     first.destroy()
     data.check([second])

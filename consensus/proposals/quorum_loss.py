@@ -9,9 +9,10 @@ import trio
 
 from consensus.proposals.outcomes import Quorum
 from consensus.replica.group import Group
+from consensus.replica.group_effects import Mode
 
 LEADERLESS_S = 7.0
-"""Covers an election, a short break of the links, and the time before the main node of two goes on alone."""
+"""Covers an election, and a short break of the links."""
 
 REFUSAL_PAUSE_S = 0.05
 """Delays a refusal, so that a task that retries without a pause of its own does not occupy the event loop."""
@@ -38,6 +39,8 @@ class QuorumLoss:
         if self.note_leader() < LEADERLESS_S and not self._is_mesh_lost():
             return False
         quorum = self._quorum()
+        if self._group.configuration.main in quorum.reached and self._group.mode is Mode.REPLICA:
+            return False  # the main node of two is about to continue alone
         return bool(quorum.voters) and len(quorum.reached) < quorum.needed and not quorum.leader_known_indirectly
 
     def note_leader(self) -> float:

@@ -37,6 +37,8 @@ class TwoVoters(LocalLedger):
     is_leader = False
     leader = member(2).node_id
 
+    pair = None
+
     def __init__(self) -> None:
         super().__init__()
         self.script.invite()

@@ -72,6 +72,7 @@ class SchedulerLeader:
         self._asked_at = {}
         while term.is_current():
             now = trio.current_time()
+            planner.main_node = pair.main if (pair := self._ledger.pair) else None
             plan = planner.plan(now, term.number, self._ledger.state, self._sights(), self._now_ms())
             if plan.entries and await self._measure(planner):
                 continue

@@ -426,7 +426,8 @@ class Scheduler:
         """Return the view in which the leader would place this release, with the distances from its database."""
         view = look(trio.current_time(), self._ledger.state, self._sights(), leader=self._ledger.leader)
         trips = {host: await self._round_trips(host) for host in view.live_hosts([manifest])}
-        return replace(view, databases=replace(view.databases, round_trips=trips))
+        main_node = pair.main if (pair := self._ledger.pair) else None
+        return replace(view, databases=replace(view.databases, round_trips=trips), main_node=main_node)
 
     def why(self, app: str, databases: DatabaseHosts | None = None) -> Explanation:
         """Where each replica is and why, how it is, and what stands in the way of what is missing.

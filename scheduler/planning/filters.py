@@ -39,6 +39,7 @@ class NodeAllocation:
     is_hosted: bool = False
     may_sleep: bool = False
     is_asleep: bool = False
+    is_main: bool = False
     databases: DatabaseHosts = field(default_factory=DatabaseHosts)
     hosts_in_zone: tuple[NodeId, ...] = ()  # the database hosts in this node's zone
     measured: Mapping[str, int] = field(default_factory=dict)  # the memory that a replica uses, by app
@@ -92,6 +93,7 @@ def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
         node_id in view.hosted,
         may_sleep=node_id in view.sleepers,
         is_asleep=view.is_asleep(node_id),
+        is_main=node_id == view.main_node,
         databases=view.databases,
         hosts_in_zone=tuple(host.node_id for host in hosts if host and member.zone and host.zone == member.zone),
     )

@@ -168,6 +168,7 @@ class ClusterView:
     volumes: Mapping[str, AppVolumes] = field(default_factory=dict)  # by app
     volume_outcomes: tuple[Outcome, ...] = ()
     databases: DatabaseHosts = field(default_factory=DatabaseHosts)
+    main_node: NodeId | None = None  # of a mesh of two
 
     def is_stopped(self, app: str) -> bool:
         return app in self.stops and self.stops[app].is_stopped

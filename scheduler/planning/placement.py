@@ -1,6 +1,7 @@
 """Chooses a node for a replica: filter the nodes, prefer the best spread over zones and nodes, then rank by score.
 
-A part-time node is chosen only if no other node passes the filters.
+A part-time node is chosen only if no other node passes the filters. In a mesh of two, an app's first replica
+goes to the main node, because that keeps running without the other one.
 
 Source: the two steps of Nomad's scheduler (feasible, then rank). Here, spread is a rule instead of a score.
 """
@@ -128,8 +129,11 @@ def place(
     zones = by_zone(landscape, wish)
     steady = [room for room in able if not room.member.is_part_time] or able
     preferred = [room for room in steady if room.member.node_id in prefer] or steady
-    best = max(preferred, key=lambda room: _rank(room, wish, zones))
+    main = [room for room in preferred if room.is_main and not zones.total() and not wish.one_off]
+    best = max(main or preferred, key=lambda room: _rank(room, wish, zones))
     why = _why(best, wish, zones, len(steady))
+    if main and len(steady) > 1:
+        why += "; it is the main node"
     if best.member.is_part_time:
         why += "; it is part-time, but no other node could take the replica"
     elif len(steady) < len(able):

@@ -32,6 +32,8 @@ class TermPlanner:
     def __init__(self, rebalance_after_s: float = 0.0, leader: NodeId | None = None) -> None:
         self.round_trips: Mapping[NodeId, Mapping[NodeId, float]] = {}
         """See `DatabaseHosts`. The caller keeps them current."""
+        self.main_node: NodeId | None = None
+        """That of a mesh of two. The caller keeps it current."""
         self._leader = leader
         self._rebalance_after_s = rebalance_after_s
         self._rebalancer: Rebalancer | None = None
@@ -59,7 +61,7 @@ class TermPlanner:
             self._seen, self._term, self._rebalancer = LeaderObservations(led_since=now), term, None
         view = look(now, state, sights, self._seen, leader=self._leader, round_trips=self.round_trips)
         self._seen = observe_runs(self._seen, observe(self._seen, view), view)
-        view = replace(view, seen=self._seen, wall_ms=wall_ms)
+        view = replace(view, seen=self._seen, wall_ms=wall_ms, main_node=self.main_node)
         plan = reconcile(view)
         if any(isinstance(entry, SetApp) and _needs_amendments(view, entry) for entry in plan.entries):
             from scheduler.planning.rollbacks import with_amendments

@@ -183,10 +183,13 @@ def check_import_room(view: ClusterView, sizes: Mapping[str, int]) -> dict[str, 
     for app, size_bytes in sorted(sizes.items(), key=lambda item: -item[1]):
         if (record := view.volumes.get(app)) is not None:
             require_node(view, record, "import into")
-        node = chosen[app] = record.node if record else max(free, key=free.__getitem__, default=NodeId(""))
+        needed, node = 2 * size_bytes + SPARE_BYTES, max(free, key=free.__getitem__, default=NodeId(""))
+        if view.main_node is not None and free.get(view.main_node, 0) >= needed:
+            node = view.main_node
+        node = chosen[app] = record.node if record else node
         if node not in free:
             raise UnavailableError(f"cannot import into the volumes of {app}", why="no node has reported its disk yet")
-        if free[node] < (needed := 2 * size_bytes + SPARE_BYTES):
+        if free[node] < needed:
             what = f"cannot import {format_size(size_bytes)} into the volumes of {app}"
             why = f"that needs {format_size(needed)} with the mirror"
             why += f", and {view.name_of(node)} has {format_size(free[node])} free"
@@ -196,7 +199,7 @@ def check_import_room(view: ClusterView, sizes: Mapping[str, int]) -> dict[str, 
 
 
 def _first_node(view: ClusterView, app: str, prefer: NodeId | None, size_bytes: int, has_owners: bool) -> NodeId:
-    """Choose the preferred node, or else one that runs the app, or else the one with the fewest volumes.
+    """Choose the preferred node, one that runs the app, the main node of two, or the one with the fewest volumes.
 
     Part-time nodes come after all others.
     """
@@ -206,7 +209,8 @@ def _first_node(view: ClusterView, app: str, prefer: NodeId | None, size_bytes: 
     for each in view.assignments.values():
         if each.app in users:  # its successor takes its place
             landscape.add(each.node, each.app, each.release, -1)
-    nodes = sorted(view.members, key=lambda n: (n != prefer, n not in running, held[n], view.name_of(n)))
+    nodes = sorted(view.members, key=lambda n: (n != view.main_node, held[n], view.name_of(n)))
+    nodes.sort(key=lambda n: (n != prefer, n not in running))
     for node in sorted(nodes, key=lambda n: view.members[n].is_part_time):
         if isinstance(choose_target(view, landscape, app, size_bytes, node, has_owners=has_owners), Placed):
             return node

@@ -47,7 +47,8 @@ class VolumeWarning:
 
 def current_view(core: NodeCore) -> ClusterView:
     """Return the cluster as this node sees it now."""
-    return replace(look(trio.current_time(), core.ledger.state, core.views.view()), wall_ms=wall_ms())
+    view, pair = look(trio.current_time(), core.ledger.state, core.views.view()), core.ledger.pair
+    return replace(view, wall_ms=wall_ms(), main_node=pair.main if pair else None)
 
 
 def is_up(view: ClusterView, node: NodeId) -> bool:

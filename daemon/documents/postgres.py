@@ -23,7 +23,7 @@ class PostgresMember(TypedDict):
     """One copy of the server."""
 
     node: str  # Name of its node
-    role: MemberRole  # `standby` and `spare` are replicas; `joining` is a new copy or a former primary
+    role: MemberRole  # `standby` and `spare` are replicas; `joining` is a new or outdated copy, or a former primary
     state: MemberState  # `waiting`: a primary that admits no clients yet, or a copy that receives no WAL
     position: str | None  # End of the WAL on its disk, as PostgreSQL writes an LSN; null unless it runs
     lag_bytes: int | None  # WAL of the primary that it has yet to replay; null for the primary, or if unknown
@@ -32,7 +32,7 @@ class PostgresMember(TypedDict):
 
 
 class PostgresKeptCopy(TypedDict):
-    """A former copy that a forced recovery kept, because it may hold commits that were given up."""
+    """A former copy that may hold commits that the server lacks, or that is the only other copy."""
 
     id: str  # Its id, for `freecloud db postgres discard`
     node: str  # Name of its node
@@ -74,7 +74,7 @@ class PostgresStatus(TypedDict):
     changed_at: str  # When the primary or its replicas last changed (ISO 8601)
     reason: str  # Why
     archive: PostgresArchive  # State of the archive
-    kept_copies: list[PostgresKeptCopy]  # Former copies that only a user deletes
+    kept_copies: list[PostgresKeptCopy]  # Former copies that are not deleted yet, and that a user may discard
     warnings: list[str]  # What is wrong, the most serious first
 
 

@@ -20,7 +20,7 @@ import trio
 from daemon.postgres.sessions import Session
 from mesh.errors import DamagedError, DeadlineError
 from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, segment_number, timeline_of
-from scheduler.postgres.wal import end_of_segment
+from scheduler.postgres.wal import WalDigest, digest_of, end_of_segment, received_bytes
 
 READY, DONE = ".ready", ".done"
 DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -73,14 +73,40 @@ class Spool:
 
     def end(self) -> tuple[int, int]:
         """Return the latest timeline and the position at which its WAL ends, or zeros if there is no WAL."""
-        with self._directory() as wal:
-            names = sorted(filter(SEGMENT.fullmatch, _names(wal)), reverse=True)
-        for name in names:
+        for name in self._segments():
             if (file := self.open(name)) is not None:
                 with file:
                     if position := end_of_segment(name, file.read):
                         return timeline_of(name), position
         return 0, 0
+
+    def digest(self) -> WalDigest | None:
+        """Return the digest of the end of the WAL, or None if there is no WAL."""
+        for name in self._segments():
+            if (file := self.open(name)) is not None:
+                with file:
+                    if length := received_bytes(name, file.read):
+                        file.seek(0)
+                        return digest_of(name, length, file.read)
+        return None
+
+    def contradicts(self, other: WalDigest) -> bool:
+        """Check whether another copy has WAL that this one never had. Return False if that part has been removed."""
+        names = self._segments()
+        # The first segment of a timeline begins with a copy of the one in which the previous timeline ended.
+        name = next((each for each in names if segment_number(each) == other.segment), None)
+        if name is None:
+            return all(segment_number(each) < other.segment for each in names)
+        if (file := self.open(name)) is None:
+            return False
+        with file:
+            is_equal = digest_of(name, min(other.length, SEGMENT_BYTES), file.read) == other
+        return not is_equal and name in self._segments()  # PostgreSQL may have reused the file meanwhile
+
+    def _segments(self) -> list[str]:
+        """List the segment files, beginning with the last one of the latest timeline."""
+        with self._directory() as wal:
+            return sorted(filter(SEGMENT.fullmatch, _names(wal)), reverse=True)
 
     def release(self, name: str) -> None:
         """Let PostgreSQL delete a file."""

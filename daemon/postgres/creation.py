@@ -1,4 +1,4 @@
-"""Has an always-on node create the managed server, because a part-time node must not become its first member."""
+"""Has another node create the managed server: the main node of two, or an always-on node for a part-time one."""
 
 from __future__ import annotations
 
@@ -12,6 +12,18 @@ WHAT = "cannot create the PostgreSQL server through a part-time node"
 
 CREATE_S = 900.0
 """The other node first downloads PostgreSQL."""
+
+
+async def create_on_main(core: NodeCore, major: str) -> None:
+    """On the second node of two, ask the main node to create the server. Do nothing if that cannot run it."""
+    pair = core.ledger.pair
+    if pair is None or pair.second != core.identity.node_id:
+        return
+    try:
+        await core.peers.call(pair.main, CREATE, Create(major), deadline=deadline_in(CREATE_S))
+    except RefusedError as error:
+        if error.stable_code != "postgres.unfit":
+            raise
 
 
 async def create_elsewhere(core: NodeCore, major: str) -> None:

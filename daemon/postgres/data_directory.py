@@ -50,6 +50,10 @@ class DataDirectory:
         self.work, self.conf = self.folder / "work", self.folder / "conf"
         self.data, self.new = self.work / "data", self.work / "new"
 
+    @property
+    def wal(self) -> Spool:
+        return Spool(self.data, self._programs.owner)
+
     def exists(self) -> bool:
         return file_checks.exists(self.data / "PG_VERSION")
 
@@ -67,7 +71,7 @@ class DataDirectory:
 
     def wal_end(self) -> WalEnd:
         """Return where the WAL in the files ends. Blocks."""
-        return Spool(self.data, self._programs.owner).end()
+        return self.wal.end()
 
     async def initialize(self, prefix: Path, password: str) -> None:
         """Create an empty server."""

@@ -18,7 +18,7 @@ DOUBT_S, CONFIRM_S = 1.0, 1.5
 """The time without the leader before the primary asks, and the time for an answer. A promotion takes longer."""
 
 ONE_REPLICA_FACTOR = 2.5
-"""Lengthens both for a single replica, because the leader then waits longer."""
+"""Lengthens both for a single replica, because the leader then waits longer, unless it is the main node of two."""
 
 FULL_CONFIRM_S = 1.0
 
@@ -31,7 +31,7 @@ async def wait_for_isolation(context: PostgresContext, running: RunningMember) -
         server = context.server
         if not (running.is_serving and server and can_be_replaced(server, ledger.configuration)):
             continue
-        factor = context.patience * (1 if server.spare else ONE_REPLICA_FACTOR)
+        factor = context.patience * (1 if server.spare or ledger.pair else ONE_REPLICA_FACTOR)
         if ledger.is_full or running.probe.latest.has_failed:
             # A replica proves nothing here, because the leader replaces such a primary while both are connected.
             if not await any_returns(FULL_CONFIRM_S * context.patience, context.read_barrier):

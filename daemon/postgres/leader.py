@@ -37,6 +37,7 @@ EVENTS = {
     Step.CONVERT: "all PostgreSQL replicas now stream from the primary on {}",
     Step.HAND_OVER: "handing the PostgreSQL primary over to {}",
     Step.CUT_OFF: "cut the PostgreSQL replicas off from the primary on {}",
+    Step.DETACH: "PostgreSQL goes on without its replica on {}",
     Step.RESUME: "the PostgreSQL primary stays on {}",
 }
 
@@ -67,6 +68,7 @@ class _Leader:
 
     async def run(self) -> None:
         context, wait = self._context, self._context.core.change_signal.reader()
+        ledger = context.core.ledger
         async with trio.open_nursery() as nursery:
             while self._term.is_current():
                 if (server := context.server) is None:
@@ -79,7 +81,7 @@ class _Leader:
                         self._asking.add(node)
                         self._asked_at[node] = now
                         nursery.start_soon(self._poll, node)
-                change = self._planner.plan(server, hosts_of(context.core.ledger.state), now)
+                change = self._planner.plan(server, hosts_of(ledger.state), now, ledger.pair)
                 if change is not None:
                     await self._take(server, change)
                 until = deadline_in(min(every_s, BUSY_POLL_EVERY_S))

@@ -56,7 +56,7 @@ class MemberDriver:
         self.member = member
         self._context, self._log, self._watch = context, log, watch
         self.directory = DataDirectory(context.programs, member.id)
-        self.replication = Replication(context, member.id)
+        self.replication = Replication(context, member.id, self.directory)
         self._data = MemberData(context, self.directory, self.replication, self._set_state, self._recover)
         self.running: RunningMember | None = None
         self._state, self._problem = State.STARTING, ""
@@ -77,6 +77,8 @@ class MemberDriver:
             report = replace(report, epoch=server.epoch, wal_end=self._stopped_at)
         if running is None or not running.probe.answered.is_set():
             report = replace(report, problem=self._problem, has_failed=self._has_crashed)
+        if server is not None and self.replication.newer_than == server.primary.id:
+            return replace(report, is_newer=True)
         if self._stale and not self._is_primary():
             return replace(report, state=State.BROKEN, problem=self._stale)
         departure = "a change needs a restart" if self._wants_successor else ""

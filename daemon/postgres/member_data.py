@@ -60,7 +60,7 @@ class MemberData:
                 await trio.to_thread.run_sync(directory.demote)
             else:
                 why = "its data directory is that of a primary"
-        elif member == server.joiner:
+        elif member == server.joiner and not server.is_behind:
             await self._copy(prefix, server, member)
         elif server.origin is Origin.EMPTY:
             self._set_state(State.COPYING)

@@ -59,7 +59,7 @@ INSPECT = Method("postgres.inspect", Inspect, Inspection, MESSAGES, Role.TRUSTED
 @MESSAGES.message("postgres.create-here")
 @dataclass(frozen=True, slots=True)
 class Create:
-    """A part-time node's request to create the server on the receiver, unless the mesh has one."""
+    """A request to create the server on the receiver, unless the mesh has one."""
 
     major: str
 

@@ -17,7 +17,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.postgres.archiver import delete_dead_archives
 from daemon.postgres.context import LEDGER_S, PostgresContext
-from daemon.postgres.creation import create_elsewhere
+from daemon.postgres.creation import create_elsewhere, create_on_main
 from daemon.postgres.leader import lead
 from daemon.postgres.member import MemberDriver
 from daemon.postgres.move_leases import fail_orphans
@@ -132,15 +132,16 @@ class PostgresNode:
         """Return the server, after creating it with this node as its primary if the mesh has none.
 
         The primary may still be starting; `Router.session` waits for it. A part-time node has an always-on node create
-        the server, unless the request came from another node.
+        the server, and the second node of two the main node, unless the request came from another node.
         """
         context = self.context
         async with self._creating:
             await context.read_barrier()
-            if context.server is None and may_forward and context.core.ledger.state.members[context.me].is_part_time:
-                await create_elsewhere(context.core, major)
+            if context.server is None and may_forward:
+                is_part_time = context.core.ledger.state.members[context.me].is_part_time
+                await (create_elsewhere if is_part_time else create_on_main)(context.core, major)
                 await context.read_barrier()
-            elif context.server is None:
+            if context.server is None:
                 self._check_can_create()
                 files = await context.programs.resolve(own_platform(), major)
                 await context.programs.install(files)

@@ -86,7 +86,7 @@ async def choose_source(node: PostgresNode, health: Health, on: NodeId | None) -
 
 async def discard_copies(node: PostgresNode, ids: Sequence[str]) -> PostgresDiscarded:
     """Let their nodes delete these kept copies."""
-    kept = {each.id: each for each in node.context.core.ledger.state.postgres.retired if each.keep is Keep.ALWAYS}
+    kept = {each.id: each for each in node.context.core.ledger.state.postgres.retired if each.is_kept}
     if unknown := [each for each in ids if each not in kept]:
         raise MissingError(f"no kept copy has the id {unknown[0][:40]!r}", hint=STATUS_HINT)
     copies = await describe_kept(node, [copy for each, copy in kept.items() if each in ids])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger.features.postgres_records import Keep, Member, Retired
+from consensus.ledger.features.postgres_records import Member, Retired
 from daemon.base.clock import wall_ms, when
 from daemon.documents.postgres import (
     MemberRole,
@@ -57,7 +57,7 @@ async def read_status(node: PostgresNode) -> PostgresStatus:
         "changed_at": when(server.changed_ms),
         "reason": server.reason or "the server was created",
         "archive": await _describe_archive(node, health),
-        "kept_copies": await describe_kept(node, [each for each in state.retired if each.keep is Keep.ALWAYS]),
+        "kept_copies": await describe_kept(node, [each for each in state.retired if each.is_kept]),
         "warnings": [str(problem) for problem in health.problems()],
     }
 
@@ -117,8 +117,15 @@ def _describe(health: Health, member: Member) -> PostgresMember:
         "position": f"{report.position >> 32:X}/{report.position & 0xFFFFFFFF:X}" if health.is_up(member) else None,
         "lag_bytes": health.lag_bytes(member),
         "version": report.version or None,
-        "problem": report.problem or ("its disk is full" if report.is_disk_full else None),
+        "problem": _problem(health, member),
     }
+
+
+def _problem(health: Health, member: Member) -> str | None:
+    report = health.report(member)
+    if report.problem or report.is_disk_full:
+        return report.problem or "its disk is full"
+    return "it lacks the latest commits" if health.server.is_behind and member == health.server.joiner else None
 
 
 def _state(health: Health, member: Member) -> MemberState:

@@ -46,6 +46,10 @@ def _choose(health: Health, to: NodeId | None) -> Member:
     target = next(iter(health.acknowledging), server.standby) if to is None else server.member_on(to)
     if target == server.primary:
         return server.primary
+    if target is not None and health.pair is not None and target.node == health.pair.second:
+        why = "in a mesh of two, the primary stays on the main node"
+        hint = f"move both with `freecloud nodes set {health.name(target)} --main`"
+        raise RefusedError(WHAT, why=why, hint=hint, code="postgres.no-standby")
     if target is None and to is not None and server.standby is not None:
         choices = " or ".join(map(health.name, server.chain[1:]))
         raise RefusedError(WHAT, why="that node has no copy", hint=f"choose {choices}", code="postgres.no-standby")

@@ -7,6 +7,7 @@ from math import inf
 
 import trio
 
+from consensus.ledger.main_node import uses_main_node
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
 from daemon.postgres.context import PostgresContext
@@ -69,4 +70,12 @@ class Watch:
     def _health(self) -> Health:
         ledger = self._context.core.ledger
         reports = {node: self._reports[node] for node in self.reachable(self._reports)}
-        return Health(self._context.require_server(), hosts_of(ledger.state), reports, ledger.leader is not None)
+        return Health(
+            self._context.require_server(),
+            hosts_of(ledger.state),
+            reports,
+            has_quorum=ledger.leader is not None,
+            pair=ledger.pair,
+            retired=ledger.state.postgres.retired,
+            uses_main_node=uses_main_node(ledger.state),
+        )

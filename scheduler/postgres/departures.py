@@ -80,7 +80,7 @@ def stop_pending(health: Health, node: NodeId) -> str:
     if server.origin is not Origin.EXISTING or not (health.is_up(server.primary) or server.is_held):
         return ""
     is_last = health.hosts[node].standing is Standing.LEAVING and takers == health.possible_without(node) == 1
-    if takers < 2 and not is_last:
+    if takers < (2 if health.pair is None else 1) and not is_last:
         return ""
     if _is_essential(health, node):
         return _hand_over(health, node)
@@ -126,11 +126,16 @@ def stop_warning(health: Health, node: NodeId) -> str:
     """Say what the other nodes lose if this one stops now."""
     server, until = health.server, "until this node returns"
     if node == server.primary.node:
+        if health.is_mirrored:
+            name = health.name(server.replicas[0])
+            return f"PostgreSQL is unavailable for some seconds, and then has a single copy on {name} {until}"
         if health.can_fail_over:
             names = " or ".join(map(health.name, server.synchronous))
             return f"PostgreSQL is unavailable for some seconds, until {names} takes over"
         lacks = "standby" if server.standby is None else "working spare"
         return f"PostgreSQL is unavailable {until}, because its primary is here and it has no {lacks}"
+    if _is_essential(health, node) and health.pair is not None:
+        return f"PostgreSQL has a single copy on {health.name(server.primary)} {until}"
     if _is_essential(health, node):
         return f"writes to PostgreSQL wait {until}, because its only working replica is here"
     is_expected = health.hosts[node].is_durable and health.hosts[node].standing is not Standing.LEAVING
@@ -144,7 +149,7 @@ def drain_pending(health: Health, node: NodeId, retired: Iterable[Retired]) -> s
     """Say what keeps a copy on a draining or part-time node. Return "" if the server no longer needs the node."""
     server = health.server
     if server.member_on(node) is None:
-        is_needed = any(each.node == node and each.keep is Keep.UNTIL_IN_SYNC for each in retired)
+        is_needed = any(each.node == node and each.keep is Keep.UNTIL_IN_SYNC and not each.is_kept for each in retired)
         return f"waiting for PostgreSQL on {health.name(server.primary)} to accept writes" if is_needed else ""
     if not health.is_up(server.primary):
         return f"waiting for PostgreSQL, because {health.trouble(server.primary)}"
@@ -162,7 +167,8 @@ def drain_warnings(health: Health, node: NodeId, retired: Iterable[Retired]) -> 
     elif member is not None and left == 1:
         found.append(f"without {name}, PostgreSQL has a single copy, which is lost if that node's disk fails")
     elif member is not None and left < CHAIN_MAX:
-        found.append(f"without {name}, PostgreSQL cannot fail over, and writes wait while either other node is down")
+        needed = "the main node" if health.uses_main_node else "either other node"
+        found.append(f"without {name}, PostgreSQL cannot fail over, and writes wait while {needed} is down")
     absent = set(health.others(node, Standing.STAYING, Standing.STOPPING)) - set(health.takers(node))
     if _is_essential(health, node) and absent and len(health.takers(node)) < 2:
         names = ", ".join(sorted(health.hosts[each].name for each in absent))
@@ -190,7 +196,8 @@ def _part_time_warnings(health: Health, node: NodeId) -> list[str]:
             f"which lacks about the last {ALONE_ARCHIVE_S} s of commits"
         ]
     if left == 2:
-        return [f"PostgreSQL cannot fail over without {name}, and writes wait while either always-on node is down"]
+        needed = "the main node" if health.uses_main_node else "either always-on node"
+        return [f"PostgreSQL cannot fail over without {name}, and writes wait while {needed} is down"]
     return []
 
 
@@ -200,7 +207,7 @@ def removal_obstacle(health: Health, node: NodeId, retired: Iterable[Retired]) -
     keeps = {each.keep for each in retired if each.node == node}
     drain = f"move it first with `freecloud nodes drain {name} --wait`"
     if Keep.ALWAYS in keeps:
-        why = "it has a kept copy, which may hold commits that a recovery gave up"
+        why = "it has a kept copy, which may hold commits that the server lacks"
         return why, "save that, or delete it with `freecloud db postgres discard`"
     if server.origin is not Origin.EXISTING:
         return None

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired, Server
 from consensus.ledger.features.postgres_replication import CHAIN_MAX
+from consensus.ledger.main_node import Pair
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.model import UNKNOWN_END, Host, IndexPhase, Report, Standing, State
@@ -60,11 +61,16 @@ class Health:
     hosts: Mapping[NodeId, Host]
     reports: Mapping[NodeId, Report]  # of the nodes that answer
     has_quorum: bool = True
+    pair: Pair | None = None
+    retired: Sequence[Retired] = ()
+    uses_main_node: bool = False  # two nodes would have one
 
     def name(self, member: Member) -> str:
         return self.hosts[member.node].name
 
     def role(self, member: Member) -> str:
+        if member == self.server.joiner and self.server.is_behind:
+            return "outdated copy"
         if member == self.server.joiner:
             return "former primary" if self.server.is_rejoining else "new copy"
         return ROLES[self.server.chain.index(member)]
@@ -139,10 +145,19 @@ class Health:
         return self.commits and self.server.in_sync and len(self.streaming) > 1 and self.has_quorum
 
     @property
+    def is_mirrored(self) -> bool:
+        """Whether both nodes of a mesh with a main node have every commit, so that either could run alone."""
+        server, pair = self.server, self.pair
+        is_on_both = pair is not None and {each.node for each in server.members} == {pair.main, pair.second}
+        return is_on_both and server.in_sync and bool(self.acknowledging)
+
+    @property
     def needed(self) -> set[NodeId]:
         """The nodes whose failure would stop commits for longer than seconds."""
         if self.can_fail_over:
             return set()
+        if self.pair is not None and self.server.spare is None:
+            return {self.pair.main} if self.is_mirrored else {self.pair.main, self.server.primary.node}
         return {each.node for each in (self.server.primary, *self.streaming * (len(self.streaming) == 1))}
 
     def can_answer(self, replica: Member) -> bool:
@@ -158,11 +173,11 @@ class Health:
 
     @property
     def is_failing_over(self) -> bool:
-        """Whether the leader is about to promote a replica. That needs a node for another replica, or a drain."""
+        """Whether the leader is about to promote a replica. That needs a third node, a main node or a drain."""
         server, node = self.server, self.server.primary.node
         has_joiner = server.joiner is not None and server.joiner.node in self.reports
         has_successor = server.spare is not None or has_joiner or len(self.takers(node)) > 1
-        has_successor |= node in self.reports and server.is_held
+        has_successor |= self.pair is not None or (node in self.reports and server.is_held)
         is_lost = self.report(server.primary).state is State.BROKEN
         is_expected_back = self.hosts[node].standing in (Standing.STAYING, Standing.STOPPING) and not is_lost
         return self.has_quorum and self.can_promote and (has_successor or not is_expected_back)
@@ -174,6 +189,8 @@ class Health:
             verb = "does not answer"
         elif member == self.server.primary and self.server.successor:
             verb = "is handing over"
+        elif member == self.server.joiner and self.streams(member):
+            verb = "is catching up"
         elif report.state is State.RUNNING:
             verb = "admits no clients yet" if member == self.server.primary else "is not streaming"
         elif report.problem and report.state not in (State.BROKEN, State.STOPPED, State.DIVERGED, State.REWINDING):
@@ -189,6 +206,8 @@ class Health:
             return str(problem)
         if server.standby is None:
             cure = "add two nodes for automatic failover" if self.possible_copies == 1 else "a standby is being added"
+            if server.is_behind:
+                cure = f"the copy on {self.name(server.members[-1])} lacks the latest commits until it has caught up"
             single = f"there is a single copy, on {self.name(server.primary)}, which is lost if its disk fails"
             return "; ".join(filter(None, (single, self._archive_copies(), cure)))
         *others, last = map(self.name, self.acknowledging)
@@ -199,6 +218,9 @@ class Health:
             return f"{both}, but there is no failover until the mesh has a quorum"
         if not server.in_sync:
             return f"{both}, but there is no failover until the primary has confirmed its standby"
+        if self.pair is not None and self.is_mirrored:
+            main, second = self.hosts[self.pair.main].name, self.hosts[self.pair.second].name
+            return f"{both}; {main} goes on alone if {second} fails, but {second} does not take over by itself"
         why = "add a third node for that" if self.possible_copies < CHAIN_MAX else self._why_no_spare()
         return f"{both}, but writes wait while either is down, and there is no failover: {why}"
 
@@ -217,6 +239,8 @@ class Health:
             state = "writes are waiting" if self.is_up(server.primary) else "unavailable"
         elif server.standby is None:
             state = "a single copy, no failover"
+        elif self.pair is not None and self.is_mirrored:
+            state = f"two copies, can go on without {self.hosts[self.pair.second].name}"
         else:
             state = "automatic failover" if self.can_fail_over else "two copies, no failover"
         return f"{server.version}, primary on {self.name(server.primary)}, {state}"
@@ -224,7 +248,8 @@ class Health:
     def problems(self) -> list[Problem]:
         """List what is wrong, the most serious first. Too few nodes for a failover are not a problem."""
         found = [self._outage(), *map(self._full_disk, self.server.members), self._missing_copy()]
-        return [*filter(None, found), *self.index_problems(), *self._member_problems(), *self._archive_problems()]
+        others = *self._kept_copies(), *self.index_problems(), *self._member_problems(), *self._archive_problems()
+        return [*filter(None, found), *others]
 
     def absent_causes(self, problem: Problem) -> list[str]:
         """Name the silent nodes that explain a problem. None does if a member on a running node fails as well."""
@@ -262,7 +287,8 @@ class Health:
         elif server.successor and primary.node in self.reports and all(map(self.is_up, server.replicas)):
             hint = "new connections wait for its successor"
         elif self.is_failing_over and server.standby is not None:
-            time = "a minute" if server.spare is None else "seconds"
+            is_absent = self.pair is not None and primary.node not in self.reports
+            time = "a minute" if server.spare is None and not is_absent else "seconds"
             hint = f"{self.successors()} takes over unless it returns within {time}"
         elif server.in_sync and 0 < len(absent) < len(server.replicas):
             why = f"a failover needs both replicas, but {self.trouble(absent[0])}"
@@ -295,6 +321,8 @@ class Health:
     def _cure(self) -> str:
         """Say how waiting writes will resume."""
         server = self.server
+        if self.pair is not None and self.pair.main in self.reports and server.spare is None:
+            return f"they resume within seconds, when {self.name(server.primary)} goes on alone"
         if self.has_quorum and server.joiner is not None and server.joiner.node in self.reports:
             return f"they resume when the copy to {self.name(server.joiner)} is complete"
         if self.has_quorum and (coming := list(filter(self._is_coming_up, server.synchronous))):
@@ -336,6 +364,15 @@ class Health:
         if third is not None and third == self.server.joiner and self.is_up(third):
             return f"the {self.role(third)} on {self.name(third)} is catching up"
         return self.trouble(third) if third else "no third node is ready for a copy"
+
+    def _kept_copies(self) -> Iterator[Problem]:
+        """Describe the copies that were set aside without a user's request."""
+        for each in self.retired:
+            if each.keep is Keep.ALWAYS and each.reason:
+                name = self.hosts[each.node].name
+                summary = f"{name} keeps a copy of PostgreSQL that may have newer commits, because {each.reason}"
+                hint = f"{SEE_STATUS} for its directory, and delete it with `freecloud db postgres discard {each.id}`"
+                yield Problem(FAILING, each.id, summary, hint)
 
     def index_problems(self) -> Iterator[Problem]:
         """Describe the databases whose indexes are being rebuilt, or cannot be, after a collation has changed."""

@@ -19,13 +19,21 @@ CLOCK_MARGIN = 1.25
 
 
 def can_be_replaced(server: Server, raft: Configuration) -> bool:
-    """Check whether the other nodes could promote a replica without the primary's node."""
+    """Check whether the other nodes could promote a replica without the primary's node.
 
-    def decide_without_primary(voters: frozenset[str]) -> bool:
-        return 2 * len(voters - {server.primary.node}) > len(voters)
+    Args:
+        server: As this node has applied it.
+        raft: The newest configuration in this node's log, committed or not. Another node becomes the main node only
+            after this one has stored that, whereas it may never learn that the change was committed.
+    """
+    node = server.primary.node
+
+    def decide_without_primary(voters: frozenset[str], main: str | None) -> bool:
+        return main not in (None, node) or 2 * len(voters - {node}) > len(voters)
 
     # A joint configuration may end as either of its halves.
-    return bool(server.replicas) and any(map(decide_without_primary, (raft.voters, raft.voters_outgoing)))
+    halves = (raft.voters, raft.main), (raft.voters_outgoing, raft.main_outgoing)
+    return bool(server.replicas) and any(decide_without_primary(*half) for half in halves)
 
 
 class PrimaryLease:

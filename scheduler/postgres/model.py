@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from consensus.ledger.features.postgres_records import STAR_LEVEL, Member, Server
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, STAR_LEVEL, Member, Server
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
 from mesh.added_fields import added
@@ -88,6 +88,7 @@ class Report:
     has_failed: bool = added(STAR_LEVEL, False)  # its process has crashed and is not back yet, or its disk hangs
     departure: str = added(STAR_LEVEL, "")  # why it is about to stop, as in "n2 is stopping"
     damaged: tuple[str, ...] = added(STAR_LEVEL, ())  # the members in whose files it found wrong checksums
+    is_newer: bool = added(PAIR_LEVEL, False)  # it has WAL that the primary once sent, but no longer has
 
 
 class Standing(Enum):

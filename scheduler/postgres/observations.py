@@ -10,6 +10,7 @@ from enum import Enum, auto
 from math import inf
 
 from consensus.ledger.features.postgres_records import ChangeChain, Member, Server, Step
+from consensus.ledger.main_node import Pair
 from mesh.names import NodeId
 from scheduler.postgres.model import Host, Report, Standing, State, may_be_outdated
 
@@ -52,6 +53,7 @@ class Observations:
 
     server: Server
     hosts: Mapping[NodeId, Host]
+    pair: Pair | None
     now: float
 
     def __init__(self, patience: float) -> None:
@@ -65,15 +67,17 @@ class Observations:
         """When the last HAND_OVER or CUT_OFF for the present primary was given up."""
         self.failovers_given_up = 0
         """The number of failovers that were given up since a primary last worked."""
+        self.hand_overs_given_up = 0
+        """The number of hand-overs that the present primary has given up."""
 
     def observe(self, node: NodeId, report: Report, at: float) -> None:
         self._reports[node] = report, at
 
-    def update(self, server: Server, hosts: Mapping[NodeId, Host], now: float) -> None:
+    def update(self, server: Server, hosts: Mapping[NodeId, Host], pair: Pair | None, now: float) -> None:
         """Start a timer for each symptom that is new, and forget those that have ended."""
-        self.server, self.hosts, self.now = server, hosts, now
+        self.server, self.hosts, self.pair, self.now = server, hosts, pair, now
         if server.primary.id != self._primary:
-            self._primary, self.resumed_at = server.primary.id, {}
+            self._primary, self.resumed_at, self.hand_overs_given_up = server.primary.id, {}, 0
         if self.leads():
             self.failovers_given_up = 0
         symptoms = [(kind, member.id) for member in server.members for kind in self._symptoms(member)]
@@ -134,7 +138,26 @@ class Observations:
     def is_lost(self, member: Member) -> bool:
         report, host = self.own_report(member), self.hosts[member.node]
         is_broken = report is not None and report.state is State.BROKEN
+        if member == self.server.primary and self.has_newer_standby():
+            return True
         return is_broken or host.standing is Standing.GONE or may_be_outdated(self.server, member, host)
+
+    def is_newer(self, member: Member) -> bool:
+        return (report := self.own_report(member)) is not None and report.is_newer
+
+    def has_newer_standby(self) -> bool:
+        """Check whether the primary has gone back in time, while its only replica has every acknowledged commit."""
+        server = self.server
+        return server.in_sync and len(server.replicas) == 1 and self.is_newer(server.replicas[0])
+
+    def is_absent(self, member: Member) -> bool:
+        """Check whether a member is on the second node of two, and the main node has gone on without that."""
+        return self.pair is not None and self.pair.is_alone and member.node == self.pair.second
+
+    def is_paired(self, member: Member) -> bool:
+        """Check whether a member is on a node of a mesh with a main node, and need not leave it."""
+        is_expected = self.standing(member) in (Standing.STAYING, Standing.STOPPING)
+        return self.pair is not None and member.node in (self.pair.main, self.pair.second) and is_expected
 
     def leads(self) -> bool:
         """Check that the primary is up, has been promoted, and works in the current epoch."""

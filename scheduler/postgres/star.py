@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.features.postgres_records import ChangeChain, Member, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Keep, Member, Step
 from scheduler.postgres.model import UNKNOWN_END, Standing, State
 from scheduler.postgres.observations import (
     DISK_FULL_S,
@@ -21,6 +21,9 @@ from scheduler.postgres.wal import end_of_commits
 
 PRIMARY_SILENT_S = 3.5
 """The timeout for a primary whose node does not answer. `daemon.postgres.isolation` stops such a primary sooner."""
+
+ABSENT_SILENT_S = 1.0
+"""The same after the main node of two has gone on without that node, which took seconds of silence already."""
 
 HAND_OVER_S = 20.0
 """The time for the primary to write a checkpoint and stop."""
@@ -46,12 +49,15 @@ def fail_over(seen: Observations) -> ChangeChain | None:
         return None
     report = seen.own_report(primary)
     if seen.is_lost(primary):
-        what = "was lost"
+        what = "has gone back in time" if seen.has_newer_standby() else "was lost"
+    elif _is_absent(seen, primary):
+        what = "stopped responding"
     elif server.spare is None:
-        # A single replica could serve nobody until a full copy has been made, so waiting is usually quicker.
+        # The promotion of a single replica costs a full copy, so waiting is usually quicker.
         is_leaving = seen.standing(primary) is Standing.LEAVING and seen.lasts(Symptom.DOWN, primary, PRIMARY_DOWN_S)
         has_room = seen.candidate() or (server.joiner is not None and seen.report(server.joiner.node))
-        what = "stayed down" if is_leaving or (has_room and seen.lasts(Symptom.DOWN, primary, REPLACE_SPARE_S)) else ""
+        can_go_on = has_room or seen.is_paired(server.replicas[0])
+        what = "stayed down" if is_leaving or (can_go_on and seen.lasts(Symptom.DOWN, primary, REPLACE_SPARE_S)) else ""
         what = "" if report is not None and _is_pausing(seen, Step.CUT_OFF) else what
     elif seen.lasts(Symptom.SILENT, primary, PRIMARY_SILENT_S):
         what = "stopped responding"
@@ -64,11 +70,17 @@ def fail_over(seen: Observations) -> ChangeChain | None:
     return seen.step(Step.CUT_OFF, primary, f"the primary on {seen.name(primary)} {what}") if what else None
 
 
+def _is_absent(seen: Observations, primary: Member) -> bool:
+    return seen.is_absent(primary) and seen.lasts(Symptom.SILENT, primary, ABSENT_SILENT_S)
+
+
 def change_primary(seen: Observations) -> ChangeChain | None:
     """Take a hand-over or a failover further, or give it up."""
     server, primary = seen.server, seen.server.primary
     report, latest = seen.current_report(primary), seen.own_report(primary)
-    is_gone = seen.is_lost(primary) or seen.lasts(Symptom.SILENT, primary, PRIMARY_SILENT_S)
+    is_gone = (
+        seen.is_lost(primary) or _is_absent(seen, primary) or seen.lasts(Symptom.SILENT, primary, PRIMARY_SILENT_S)
+    )
     is_gone |= seen.lasts(Symptom.DOWN, primary, PRIMARY_DOWN_S) or (latest is not None and latest.has_failed)
     is_gone |= seen.is_full(primary) and report.state is State.STOPPED  # a clean stop needs room
     if server.is_cut_off:
@@ -101,17 +113,22 @@ def _promote(seen: Observations, *, needs_all_commits: bool) -> ChangeChain | No
         return None
     best = min(ready, key=lambda each: (bool(seen.departure(each)), each.id != server.successor, seen.is_full(each)))
     wal_ends = tuple((each.id, *end) for each, end in ends.items())
-    return replace(seen.step(Step.PROMOTE, best, server.reason), wal_ends=wal_ends)
+    change = replace(seen.step(Step.PROMOTE, best, server.reason), wal_ends=wal_ends)
+    if seen.pair is not None and server.spare is None and seen.report(server.primary.node) is None:
+        # Only the main node's own records say that it has every commit, and a rollback or `recover` makes them old.
+        return replace(change, keep=Keep.ALWAYS)
+    return change
 
 
 def _resume(seen: Observations, reason: str) -> ChangeChain:
     seen.resumed_at[Step.HAND_OVER if seen.server.successor else Step.CUT_OFF] = seen.now
     seen.failovers_given_up += not seen.server.successor
+    seen.hand_overs_given_up += bool(seen.server.successor)
     return seen.step(Step.RESUME, seen.server.primary, reason)
 
 
-def _is_pausing(seen: Observations, step: Step) -> bool:
-    factor = 1 << min(max(seen.failovers_given_up - 1, 0), DOUBLINGS_MAX)
+def _is_pausing(seen: Observations, step: Step, given_up: int = 0) -> bool:
+    factor = 1 << min(max(seen.failovers_given_up - 1, given_up - 1, 0), DOUBLINGS_MAX)
     return step in seen.resumed_at and seen.now - seen.resumed_at[step] < AGAIN_S * factor * seen.patience
 
 
@@ -161,6 +178,8 @@ def move(seen: Observations) -> ChangeChain | None:
     successor = min(ready, key=lambda each: (seen.is_full(each), _is_damaged(seen, each)))
     if seen.standing(primary) is Standing.LEAVING:
         reason = seen.departure(primary) if len(streaming) > 1 or not seen.has_other_hosts(successor) else ""
+    elif server.spare is None and seen.is_paired(successor):
+        reason = _reason_in_pair(seen, successor)
     elif len(ready) < 2:
         reason = ""  # the successor would have no replica
     elif not (reason := seen.departure(primary)) and not any(map(seen.is_full, ready)):
@@ -169,6 +188,18 @@ def move(seen: Observations) -> ChangeChain | None:
         elif _is_damaged(seen, primary) and not _is_damaged(seen, successor):
             reason = f"the files of the primary on {seen.name(primary)} are damaged"
     return seen.step(Step.HAND_OVER, successor, reason) if reason else None
+
+
+def _reason_in_pair(seen: Observations, successor: Member) -> str:
+    """Say why the primary of a mesh of two should move: its node stops, or the other one is the main node."""
+    if seen.is_absent(successor) or seen.is_full(successor) or _is_damaged(seen, successor):
+        return ""
+    if reason := seen.departure(seen.server.primary):
+        return reason
+    is_main = seen.pair is not None and seen.pair.main == successor.node
+    if is_main and not _is_pausing(seen, Step.HAND_OVER, seen.hand_overs_given_up):
+        return f"{seen.name(successor)} is the main node"
+    return ""
 
 
 def _is_damaged(seen: Observations, member: Member) -> bool:

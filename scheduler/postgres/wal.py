@@ -7,9 +7,11 @@ Source: PostgreSQL 18, `xlog_internal.h` (XLogPageHeaderData) and `xlogrecord.h`
 
 from __future__ import annotations
 
+import hashlib
 import struct
 from collections.abc import Callable, Iterator
 
+from mesh.dataclass import dataclass
 from scheduler.postgres.archive import SEGMENT_BYTES, segment_number
 
 PAGE_BYTES = 8192
@@ -26,6 +28,15 @@ RECORD_BYTES_MIN = 24
 CHECKPOINT_BYTES = 120
 
 
+@dataclass(frozen=True, slots=True)
+class WalDigest:
+    """Identifies a copy's history by the beginning of its last segment."""
+
+    segment: int
+    length: int
+    digest: bytes
+
+
 def pages_of(name: str, read: Callable[[int], bytes]) -> Iterator[bytes]:
     """Yield the pages of a segment that belong to the WAL."""
     address = segment_number(name) * SEGMENT_BYTES
@@ -36,20 +47,39 @@ def pages_of(name: str, read: Callable[[int], bytes]) -> Iterator[bytes]:
 
 def end_of_segment(name: str, read: Callable[[int], bytes]) -> int:
     """Return the position after the last record that begins or continues in a segment, or 0 if it has none."""
+    return _scan(name, read)[1]
+
+
+def received_bytes(name: str, read: Callable[[int], bytes]) -> int:
+    """Count the bytes at the beginning of a segment that are certainly WAL. A replica may lack the rest of a record."""
+    return max(0, _scan(name, read)[0] - segment_number(name) * SEGMENT_BYTES)
+
+
+def digest_of(name: str, length: int, read: Callable[[int], bytes]) -> WalDigest:
+    digest = hashlib.sha256()
+    for offset in range(0, length, PAGE_BYTES):
+        digest.update(read(min(PAGE_BYTES, length - offset)))
+    return WalDigest(segment_number(name), length, digest.digest())
+
+
+def _scan(name: str, read: Callable[[int], bytes]) -> tuple[int, int]:
+    """Return the positions after the last header of a page or a record, and after the last record."""
     start = segment_number(name) * SEGMENT_BYTES
     address, last = start, b""
     for page in pages_of(name, read):
         address, last = address + PAGE_BYTES, page
     if not last:
-        return 0
+        return 0, 0
     address -= PAGE_BYTES
-    at: int = (FIRST_PAGE_HEADER_BYTES if address == start else PAGE.size) + _aligned(PAGE.unpack_from(last)[1])
+    header_end = FIRST_PAGE_HEADER_BYTES if address == start else PAGE.size
+    at: int = header_end + _aligned(PAGE.unpack_from(last)[1])
     while at + RECORD.size <= PAGE_BYTES:
         length, previous = RECORD.unpack_from(last, at)
         if length < RECORD_BYTES_MIN or not 0 < address + at - previous < SEGMENT_BYTES:
             break
+        header_end = min(at + RECORD_BYTES_MIN, PAGE_BYTES)
         at += _aligned(length)
-    return address + min(at, PAGE_BYTES)
+    return address + header_end, address + min(at, PAGE_BYTES)
 
 
 def end_of_commits(end: int) -> int:

@@ -24,7 +24,7 @@ def test_a_managed_database_is_queried_through_the_standby_and_its_members_are_s
     visit(page, "/sql")
     members = page.get_by_role("list", name="PostgreSQL members").get_by_role("listitem")
     expect(members).to_contain_text(["n1primaryserving", "n2standbystreaming"])
-    expect(page.get_by_text("Every commit is on n1 and n2, but writes wait while either is down")).to_be_visible()
+    expect(page.get_by_text("Every commit is on n1 and n2; n1 goes on alone if n2 fails")).to_be_visible()
 
     page.get_by_role("combobox", name="Database").select_option("shop")
     page.get_by_label("SQL statements").fill(SCHEMA)

@@ -45,12 +45,14 @@ TICK_S = 0.5
 class World:
     """The log, the leader, the acknowledged commits, a user, and faults."""
 
+    has_quorum, pair = True, None
+
     def __init__(self, seed, size, rules=None, *, changes_roles=False, zones=None, level=STAR_LEVEL):
         self.changes_roles = changes_roles
         self.rng, self.rules, self.records = random.Random(seed), rules or Rules(), count()
         self.now, self.in_flight, self.is_faulty = 0.0, [], True
         self.acknowledged, self.steps = [], Counter()
-        self.read_at = -inf
+        self.read_at, self.given_up = -inf, []  # the commits before a rollback of the primary's disk
         self.promotions, self.lost_folders = set(), []
         self.nodes = [Node(self, number, zone) for number, zone in enumerate(zones or "z" * size, 1)]
         self.script = Script(founder=self.nodes[0].record)
@@ -96,8 +98,9 @@ class World:
     def run(self, seconds):
         for _ in range(round(seconds / TICK_S)):
             self.now += TICK_S
-            due = [each for each in self.in_flight if each[0] <= self.now]
-            self.in_flight = [each for each in self.in_flight if self.now < each[0] < inf]
+            until = self.now if self.has_quorum else -inf
+            due = [each for each in self.in_flight if each[0] <= until]
+            self.in_flight = [each for each in self.in_flight if until < each[0] < inf]
             for _, change, proposer in due:
                 self.commit(change, proposer)
             for node in self.rng.sample(self.nodes, len(self.nodes)):
@@ -165,12 +168,19 @@ class World:
     def elect(self, node):
         self.leader, self.planner, self.plan_at = node, Planner(self.new_id), 0.0
 
+    def lease_configuration(self, node):
+        return node.raft
+
     def lead(self):
         leader = self.leader
         if not leader.is_awake or leader.has("cut") or (self.is_faulty and self.rng.random() < 0.003):
             if able := [node for node in self.nodes if node.is_awake and not node.has("cut")]:
                 self.elect(self.rng.choice(able))
             return
+        self.poll_and_plan()
+
+    def poll_and_plan(self):
+        leader = self.leader
         for node in self.nodes:
             if leader.reaches(node):
                 self.planner.observe(node.id, node.report(), self.now)
@@ -183,7 +193,7 @@ class World:
             self.plan_at = self.now + 1
 
     def plan(self, server):
-        return self.planner.plan(server, self.hosts, self.now)
+        return self.planner.plan(server, self.hosts, self.now, self.pair)
 
     def promote_first_answer(self, server):
         for each in server.replicas:
@@ -219,6 +229,12 @@ class World:
                 node.until[fault] = until
         if rng.random() < 0.3:
             self.node_of(server.members[-1]).until["slow"] = self.now + 30
+
+    def may_stop(self, node):
+        return node.server.primary.node != node.id
+
+    def leave(self, node):
+        self.kill(node, self.now + node.away_s)
 
     def kill(self, node, until):
         node.until["dead"] = max(until, node.until["dead"])

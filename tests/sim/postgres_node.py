@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
-from consensus.ledger.features.postgres_records import STAR_LEVEL, ConfirmEpoch, Deleted, Keep, Member, Origin
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, ConfirmEpoch, Deleted, Keep, Member, Origin
 from consensus.raft.messages import configuration_of
 from scheduler.postgres.lease import LEASE_S, PrimaryLease
 from scheduler.postgres.model import UNKNOWN_END, Report, State, duty_of, wire_name
@@ -34,6 +34,10 @@ class Rules:
     answers_need_lease: bool = True
     successor_outwaits_lease: bool = True
     lease_s: float = LEASE_S
+    lease_minds_main_node: bool = True
+    lease_minds_uncommitted_main: bool = True
+    alone_needs_entry: bool = True
+    wal_is_compared: bool = True
 
 
 def contains(wal, other, length=None):
@@ -72,15 +76,16 @@ class Process:
 
 class Node:
     def __init__(self, world, number, zone):
-        self.world, self.record = world, replace(member(number), feature_level=STAR_LEVEL, zone=zone)
+        self.world, self.record = world, replace(member(number), feature_level=PAIR_LEVEL, zone=zone)
         self.unfit = ""
         self.id, self.folders = self.record.node_id, {}
         self.until = Counter()  # the end of each fault: dead, paused, frozen, lagging, cut, or the id of a cut peer
+        self.raft = configuration_of(frozenset({"elsewhere"}))  # the Raft log needs no particular node
         self.boot(0)
 
     def boot(self, applied):
         self.applied, self.process, self.member, self.state = applied, None, None, State.ABSENT
-        self.has_crashed, self.stopped_at, self.stops_at = False, UNKNOWN_END, None
+        self.has_crashed, self.stopped_at, self.stops_at, self.newer_than = False, UNKNOWN_END, None, None
         self.driver, self.tidying = iter(()), self.tidy()
 
     def has(self, fault):
@@ -95,6 +100,10 @@ class Node:
         return self.is_awake and other.is_awake and not is_cut
 
     @property
+    def has_quorum(self):
+        return self.world.has_quorum and self.reaches(self.world.leader)
+
+    @property
     def server(self):
         return self.world.views[self.applied][0]
 
@@ -103,29 +112,29 @@ class Node:
         return self.member and duty_of(self.server, self.member.id)
 
     def tick(self):
-        if self.reaches(self.world.leader) and not self.has("lagging") and self.world.chance(0.7):
+        if self.has_quorum and not self.has("lagging") and self.world.chance(0.7):
             self.applied = len(self.world.views) - 1
         wanted = self.server.member_on(self.id)
         if (wanted and wanted.id) != (self.member and self.member.id):
             self.member, self.process, self.state = wanted, None, State.STARTING if wanted else State.ABSENT
-            self.has_crashed = False
+            self.has_crashed, self.newer_than = False, None
             self.driver = self.drive() if wanted else iter(())
         next(self.driver, None)
         next(self.tidying)
         if self.process is not None and self.process.is_serving:
             self.renew_lease(self.process)
-        if self.stops_at is not None and (self.world.now >= self.stops_at or self.server.primary.node != self.id):
-            self.world.kill(self, self.world.now + self.away_s)
+        if self.stops_at is not None and (self.world.now >= self.stops_at or self.world.may_stop(self)):
+            self.world.leave(self)
 
     def renew_lease(self, process):
-        """Ask the quorum, or else a replica. The simulated Raft log needs no particular node."""
+        """Ask the quorum, or else a replica."""
         world, lease = self.world, process.lease
         if process.renewal is not None and process.replicated >= process.renewal[0]:
             lease.renew_by_replica(process.renewal[1])
             process.renewal = None
-        if lease.renew_alone(self.server, configuration_of(frozenset({"elsewhere"})), world.now):
+        if lease.renew_alone(self.server, world.lease_configuration(self), world.now):
             return
-        if self.reaches(world.leader) and not self.has("lagging"):
+        if self.has_quorum and not self.has("lagging"):
             lease.renew_by_quorum(world.server, world.now)
         elif process.renewal is None and not self.has("frozen"):
             process.folder.wal.append(next(world.records))
@@ -139,6 +148,7 @@ class Node:
         departure = "it is stopping" * (self.stops_at is not None)
         report = Report(self.member.id if self.member else "", self.state, is_disk_full=self.has("full"))
         report = replace(report, departure=departure, has_failed=self.has_crashed)
+        report = replace(report, is_newer=self.newer_than == self.server.primary.id)
         if self.state is State.STOPPED:
             return replace(report, epoch=self.server.epoch, wal_end=self.stopped_at)
         if (process := self.process) is None or self.has("frozen"):
@@ -155,13 +165,13 @@ class Node:
         )
 
     def propose(self, change):
-        if self.reaches(self.world.leader):
+        if self.has_quorum:
             self.world.send(change, self.id)
         for _ in range(3):
             yield
 
     def read_barrier(self):
-        while not self.reaches(self.world.leader):
+        while not self.has_quorum:
             yield
         self.applied = len(self.world.views) - 1
         yield
@@ -197,12 +207,12 @@ class Node:
         if (folder := self.folders.get(self.member.id)) is not None:
             if folder.is_standby or self.duty.is_primary:
                 return
-            if is_joiner:
+            if is_joiner and self.server.is_rejoining:
                 yield from self.rewind(folder)
             else:
                 assert folder.is_clean, "a primary that did not stop cleanly has diverged from its successor"
                 folder.is_standby = True
-        elif is_joiner:
+        elif is_joiner and not self.server.is_behind:
             self.state = State.COPYING
             yield from self.copy()
         elif self.server.origin is Origin.EMPTY:
@@ -308,6 +318,11 @@ class Node:
         is_old = self.world.rules.close_old_tunnels and max(self.server.epoch, other.server.epoch) > epoch
         if is_old or other.process is not source or not self.reaches(other) or other.has("frozen"):
             process.upstream = None
+        elif self.world.given_up and not contains(theirs, mine):
+            if self.world.rules.wal_is_compared:
+                process.upstream, self.newer_than = None, source.member.id
+            else:
+                mine[:] = theirs
         elif not contains(theirs, mine):
             assert contains(mine, theirs), "a member's timeline has diverged"
             process.upstream = None
@@ -320,6 +335,8 @@ class Node:
         wal = process.folder.wal
         if self.world.chance(0.03):
             process.waits = bool(process.standbys)
+        if not self.world.rules.alone_needs_entry and self.raft.voters == {self.id}:
+            process.waits = False
         if process.is_serving:
             if len(wal) - process.visible < 10:  # the number of clients
                 wal.append(next(self.world.records))

@@ -60,7 +60,7 @@ def test_no_commit_is_lost_and_the_server_heals():
             error.add_note(f"seed {seed}: {world.server}")
             raise
         steps += world.steps
-    assert set(steps) >= {*Step, "rewind"} - {Step.SWAP, Step.CONVERT, Step.RELOCATE}
+    assert set(steps) >= {*Step, "rewind"} - {Step.SWAP, Step.CONVERT, Step.RELOCATE, Step.DETACH}
 
 
 def settled(size, **options):

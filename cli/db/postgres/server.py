@@ -43,9 +43,7 @@ def configure(place: Any) -> None:
     parser = verb(place, "recover", "continue from a copy that may lack commits", recover, f"{COMMAND} recover")
     parser.add_argument("--accept-loss", action="store_true", help="go ahead; without it, only explain what is lost")
     about(parser, "--on", "node", metavar="NODE", help="use this node's copy, or restore the archive there")
-    parser = verb(
-        place, "discard", "delete copies that a recovery kept", discard, f"{COMMAND} discard 3fa85f6457174562"
-    )
+    parser = verb(place, "discard", "delete kept copies", discard, f"{COMMAND} discard 3fa85f6457174562")
     parser.add_argument("ids", nargs="+", metavar="ID", help="id of a kept copy, as `status` shows it")
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
     parser = verb(place, "destroy", "delete a server that has no databases", destroy, f"{COMMAND} destroy")
@@ -75,7 +73,7 @@ def status(options: argparse.Namespace) -> int:
         output.line("")
         rows = [[each["id"], each["node"], each["since"], each["path"] or "unreachable"] for each in kept]
         output.table(["kept copy", "node", "since", "path"], rows)
-        output.note(f"kept copies may hold commits that a recovery gave up; delete them with `{COMMAND} discard`")
+        output.note(f"kept copies may hold commits that the server lacks; delete them with `{COMMAND} discard`")
     for warning in answer["warnings"]:
         if warning != answer["guarantee"]:
             output.warn(warning)

@@ -143,7 +143,9 @@ class PostgresState:
             return conflict(WHAT, "it has no standby")
         if not server.in_sync:
             self.server = replace(server, in_sync=True, origin=Origin.EXISTING, revision=server.revision + 1)
-            self._keep(Keep.UNTIL_IN_SYNC, Keep.NO)
+            self.retired = tuple(
+                replace(each, keep=Keep.NO) if _is_replaced(each, server) else each for each in self.retired
+            )
         return done()
 
     def _change(self, server: Server, change: ChangeChain, context: Context) -> Result:
@@ -158,7 +160,12 @@ class PostgresState:
         is_needed = server.origin is Origin.EXISTING and not after.in_sync
         remaining = {each.id for each in after.members}
         for gone in (each for each in server.members if each.id not in remaining):
-            self._retire([gone], Keep.UNTIL_IN_SYNC if is_needed and gone in server.copies else Keep.NO, context)
+            if gone not in server.copies or change.keep is Keep.NO:
+                self._retire([gone], Keep.UNTIL_IN_SYNC if is_needed and gone in server.copies else Keep.NO, context)
+            elif change.keep is Keep.ALWAYS:
+                self._retire([gone], Keep.ALWAYS, context, reason=change.reason[:REASON_CHARACTERS_MAX])
+            else:
+                self._retire([gone], Keep.UNTIL_IN_SYNC, context, awaits_replica=True)
         self.server = replace(after, revision=server.revision + 1)
         return done()
 
@@ -192,6 +199,7 @@ class PostgresState:
             successor="",
             is_cut_off=False,
             is_rejoining=False,
+            is_behind=False,
         )
         return done()
 
@@ -222,8 +230,7 @@ class PostgresState:
     def _tidy(self, change: DiscardCopies | Deleted, context: Context) -> Result:
         if isinstance(change, DiscardCopies):
             self.retired = tuple(
-                replace(each, keep=Keep.NO) if each.id in change.ids and each.keep is Keep.ALWAYS else each
-                for each in self.retired
+                replace(each, keep=Keep.NO) if each.id in change.ids and each.is_kept else each for each in self.retired
             )
         else:
             mine = {(copy, context.proposer) for copy in change.copies}
@@ -290,9 +297,11 @@ class PostgresState:
             return usage("invalid member of the PostgreSQL server")
         return None if node is not None and node.trusted else conflict(WHAT, "that node is not a trusted member")
 
-    def _retire(self, members: Iterable[Member], keep: Keep, context: Context) -> None:
+    def _retire(
+        self, members: Iterable[Member], keep: Keep, context: Context, *, awaits_replica: bool = False, reason: str = ""
+    ) -> None:
         """Record former members. Nothing deletes a directory that the limit pushes out of the list."""
-        new = (Retired(each.id, each.node, keep, context.time_ms) for each in members)
+        new = (Retired(each.id, each.node, keep, context.time_ms, awaits_replica, reason) for each in members)
         self.retired = (*self.retired, *(each for each in new if self._facts().active(each.node)))[-RETIRED_MAX:]
 
     def _keep(self, old: Keep, new: Keep) -> None:
@@ -316,6 +325,10 @@ class PostgresState:
         self._databases.clear()
         self._databases.update({each.name: each for each in state.databases})
         self.server, self.retired, self.dead_archives = state.server, state.retired, state.dead_archives
+
+
+def _is_replaced(copy: Retired, confirmed: Server) -> bool:
+    return copy.keep is Keep.UNTIL_IN_SYNC and not (copy.awaits_replica and confirmed.is_alone)
 
 
 def _are_valid(platform: str, files: tuple[LockedFile, ...]) -> bool:

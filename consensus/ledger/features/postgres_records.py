@@ -6,7 +6,7 @@ from enum import Enum
 
 from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.ledger_entries import ForPart
-from mesh.added_fields import added
+from mesh.added_fields import added, added_members
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -18,6 +18,9 @@ LEVEL = 25
 
 STAR_LEVEL = 30
 """The first feature level at which both replicas stream from the primary, and former primaries rejoin."""
+
+PAIR_LEVEL = 31
+"""The first feature level at which the primary of a mesh of two goes on without its replica."""
 
 SECRET = "postgres:"
 """With a server's id, the name of the secret that holds its superuser's password."""
@@ -40,7 +43,7 @@ class Keep(Enum):
 
     NO = "no"
     UNTIL_IN_SYNC = "until-in-sync"
-    ALWAYS = "always"  # it may hold commits that a forced recovery gave up, so only a user deletes it
+    ALWAYS = "always"  # it may hold commits that the server lacks, so only a user deletes it
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +63,13 @@ class Retired:
     node: NodeId
     keep: Keep
     since_ms: int = 0
+    awaits_replica: bool = added(PAIR_LEVEL, False)  # a primary that runs alone does not end `UNTIL_IN_SYNC`
+    reason: str = added(PAIR_LEVEL, "")  # why it may hold commits that the server lacks, unless a user gave them up
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether the copy stays for an unknown time, so that a user sees it and may discard it."""
+        return self.keep is Keep.ALWAYS or (self.keep is Keep.UNTIL_IN_SYNC and self.awaits_replica)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +96,7 @@ class Server:
     successor: str = added(STAR_LEVEL, "")  # the id of the replica that the primary is stopping for
     is_cut_off: bool = added(STAR_LEVEL, False)  # no member streams, so that the replicas can be compared
     is_rejoining: bool = added(STAR_LEVEL, False)  # the joiner is a former primary
+    is_behind: bool = added(PAIR_LEVEL, False)  # the joiner is a former replica, without the commits since it left
 
     @property
     def primary(self) -> Member:
@@ -110,8 +121,8 @@ class Server:
 
     @property
     def copies(self) -> tuple[Member, ...]:
-        """The members that may be the only ones with an acknowledged commit."""
-        return self.members if self.is_rejoining else self.chain
+        """The members whose files are complete, and may be the last ones with an acknowledged commit."""
+        return self.members if self.is_rejoining or self.is_behind else self.chain
 
     @property
     def is_held(self) -> bool:
@@ -168,6 +179,7 @@ class ConfirmEpoch:
     epoch: int
 
 
+@added_members(PAIR_LEVEL, "DETACH")
 class Step(Enum):
     """The changes of the chain that lose no acknowledged commit."""
 
@@ -182,6 +194,7 @@ class Step(Enum):
     HAND_OVER = "hand-over"  # the primary stops cleanly, so that its replicas get all of its WAL
     CUT_OFF = "cut-off"  # the replicas stop streaming, and report where their WAL ends
     RESUME = "resume"  # a hand-over or a cut-off is given up
+    DETACH = "detach"  # the only replica becomes the joiner, and the primary runs alone
 
 
 @POSTGRES.message("postgres.change")
@@ -193,6 +206,7 @@ class ChangeChain:
     member: Member  # the one that gets a new place or leaves; otherwise the primary
     reason: str
     wal_ends: tuple[tuple[str, int, int], ...] = added(STAR_LEVEL, ())  # for a promotion: id, timeline and position
+    keep: Keep = added(PAIR_LEVEL, Keep.NO)  # a copy that leaves stays for good, or until the server has a replica
 
 
 @POSTGRES.message("postgres.recover")
@@ -237,7 +251,7 @@ class RemoveServer:
 @POSTGRES.message("postgres.discard")
 @dataclass(frozen=True, slots=True)
 class DiscardCopies:
-    """Lets their nodes delete the copies that a forced recovery kept."""
+    """Lets their nodes delete kept copies."""
 
     ids: tuple[str, ...]
 

@@ -20,7 +20,8 @@ def after_step(server: Server, change: ChangeChain, index: int) -> Server | None
         return None
     # A former primary may be the last good copy, so it is deleted only after a barrier.
     drops_former = server.is_rejoining and after.joiner is None
-    after = replace(after, is_rejoining=after.is_rejoining and after.joiner is not None)
+    if after.joiner is None:
+        after = replace(after, is_rejoining=False, is_behind=False)
     if drops_former or _roles(after) != _roles(server):
         return replace(after, epoch=server.epoch + 1, in_sync=False)
     return replace(after, epoch=server.epoch + (change.step in (Step.CUT_OFF, Step.RESUME)))
@@ -55,6 +56,8 @@ def _change_members(server: Server, change: ChangeChain, index: int) -> Server |
             return replace(server, chain=(primary, *chain[1:], member), joiner=None, is_alone=False)
         case Step.RUN_ALONE if chain == (member,):
             return replace(server, is_alone=True)
+        case Step.DETACH if server.is_star and server.replicas == (member,) and server.joiner is None:
+            return replace(server, chain=chain[:1], joiner=member, is_alone=True, is_behind=True)
         case Step.RELOCATE if not has_data:
             return replace(server, chain=(replace(member, index=index),))
     return None

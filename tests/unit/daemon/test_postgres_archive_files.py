@@ -161,6 +161,23 @@ def test_the_end_of_the_wal_is_found_among_the_remains_of_reused_files(tmp_path,
     assert Spool(tmp_path, None).end() == (2, 3 * SEGMENT_BYTES + len(new))
 
 
+def test_a_copy_is_contradicted_only_by_wal_that_the_primary_lacks(tmp_path):
+    def spool(name, *files):
+        (wal := tmp_path / name / "pg_wal").mkdir(parents=True)
+        for timeline, number, content in files:
+            (wal / segment_name(timeline, number)).write_bytes(content.ljust(SEGMENT_BYTES, b"\0"))
+        return Spool(tmp_path / name, None)
+
+    sent, later = wal_pages(3, 2, 3), wal_pages(3, 2, 9)
+    digest = spool("replica", (1, 3, sent[:-10] + b"\7" * 10)).digest()  # its last record is incomplete
+    assert not spool("ahead", (1, 3, later)).contradicts(digest)
+    assert not spool("promoted", (1, 2, b""), (2, 3, later)).contradicts(digest)
+    assert not spool("removed", (1, 4, wal_pages(4, 1, 1))).contradicts(digest)
+    assert spool("shorter", (1, 3, wal_pages(3, 2, 2))).contradicts(digest)
+    assert spool("earlier", (1, 2, wal_pages(2, 4, 1))).contradicts(digest)
+    assert spool("other", (1, 3, later.replace(b"\1\1", b"\2\1", 1))).contradicts(digest)
+
+
 async def test_parts_add_up_to_the_beginning_of_their_segment(files, put):
     store, content = ArchiveStore(files, "a"), os.urandom(600_000)
 

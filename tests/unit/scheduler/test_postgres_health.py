@@ -6,6 +6,7 @@ import pytest
 
 from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired, Server
+from consensus.ledger.main_node import Pair
 from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from scheduler.postgres.departures import (
@@ -93,6 +94,40 @@ def test_the_guarantee_and_the_problems_follow_the_members(state, says, problems
 )
 def test_the_guarantee_of_a_star_and_the_nodes_that_it_needs(state, says, needed):
     assert says in state.guarantee() and state.needed == set(needed)
+
+
+def pair(*, is_behind=False, main="a", **changes):
+    state = replace(health(2, **changes), pair=Pair(main, "b" if main == "a" else "a", is_alone=False))
+    if not is_behind:
+        return state
+    primary, replica = state.server.chain
+    return replace(state, server=replace(state.server, chain=(primary,), joiner=replica, is_alone=True, is_behind=True))
+
+
+@pytest.mark.parametrize(
+    ("state", "says", "warns", "needed"),
+    [
+        (pair(), "every commit is on a and b; a goes on alone if b fails, but b does not take over", "", "a"),
+        (pair(main="b"), "b goes on alone if a fails", "", "b"),
+        (pair(silent="b"), "they resume within seconds, when a goes on alone", "are waiting", "a"),
+        (pair(main="b", silent="a"), "the standby on b takes over unless it returns within seconds", "unavail", "b"),
+        (pair(is_behind=True, silent="b"), "the copy on b lacks the latest commits", "on b does not answer", "a"),
+        (pair(is_behind=True, main="b"), "a single copy, on a", "the outdated copy on b is catching up", "ab"),
+    ],
+)
+def test_the_guarantee_in_a_mesh_with_a_main_node(state, says, warns, needed):
+    warnings = "".join(map(str, state.problems()))
+    assert says in state.guarantee() and state.needed == set(needed)
+    assert warns in warnings and bool(warns) == bool(warnings)
+
+
+def test_either_node_of_a_pair_may_stop_once_the_other_one_runs_alone():
+    assert [stop_obstacle(pair(), node) for node in "ab"] == [None, None]
+    assert stop_cost(pair(), "a").startswith("PostgreSQL is unavailable for some seconds, and then has a single copy")
+    assert stop_cost(pair(), "b") == "PostgreSQL has a single copy on a until this node returns"
+    assert stop_pending(pair(), "a") and stop_pending(pair(), "b") and not stop_pending(pair(is_behind=True), "b")
+    assert stop_obstacle(pair(is_behind=True), "a") and stop_obstacle(pair(is_behind=True, silent="b"), "a").absent
+    assert "unavailable until this node returns" in stop_warning(pair(is_behind=True, silent="b"), "a")
 
 
 def test_the_members_of_a_star_stop_and_restart_one_at_a_time():

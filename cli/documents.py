@@ -148,6 +148,13 @@ class ServiceUnit(TypedDict):
     text: str  # content of the unit file
 
 
+class DiskMoved(TypedDict):
+    """The place of a node's volumes, files and PostgreSQL after a move."""
+
+    directory: str  # the data directory, or the state directory
+    warnings: list[str]  # what is left to do
+
+
 class ServiceRemoved(TypedDict):
     """A systemd service that was removed."""
 
@@ -387,6 +394,7 @@ PRINTED: dict[str, Any] = {
     "projects rm": projects.ProjectRemoved,
     "disk": disk.DiskUsage,
     "disk prune": disk.DiskPruned,
+    "disk move": DiskMoved,
     "images list": image_store.StoredImages,
     "images prune": image_store.ImagesPruned,
     "volumes list": volumes.Volumes,

@@ -45,7 +45,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "health": ("cli.commands.health", "check that this node is live or ready, for scripts"),
     "alerts": ("cli.commands.alerts", "list open and recent alerts"),
     "top": ("cli.commands.top", "show the CPU, memory and traffic of nodes and apps"),
-    "disk": ("cli.commands.disk", "show what fills the nodes' disks, and free space"),
+    "disk": ("cli.commands.disk", "show what fills the nodes' disks, free space, or add a data disk"),
     "telemetry": ("cli.commands.telemetry", "send metrics, logs, traces and alerts to other systems"),
     "events": ("cli.commands.events", "show recent events, or follow new ones"),
     "audit": ("cli.commands.audit", "show who changed what, and who signed in"),

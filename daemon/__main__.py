@@ -12,11 +12,12 @@ import signal
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.config.config import SETTINGS, Config, load_config
 from daemon.container import container_lifetime
+from daemon.disk.restarts import DataDiskGone
 from daemon.edge.hosted import IDENTITY, MEMBERS, STANDALONE
 from daemon.local.ready import say
 from daemon.web.problems import problem
@@ -47,7 +48,10 @@ def main(arguments: Sequence[str]) -> int:
         load = load_config if hosted is None else hosted.configure
         config = load({**flags, "join_token": token, "join_key": key, "ready_descriptor": given}, os.environ)
         _check_certificate(config)
-        _run(config, hosted)
+        try:
+            _run(config, hosted)
+        except DataDiskGone:
+            _execute_again(key)
         return 0
     except FreecloudError as error:
         return _end(error, ready)
@@ -106,6 +110,17 @@ def _run(config: Config, hosted: HostedStart | None) -> None:
     # The Raft log's writer thread needs the GIL briefly but promptly. By default it waits 5 ms for a busy event loop.
     sys.setswitchinterval(0.0002)
     run(run_node, config, hosted)
+
+
+def _execute_again(key: str) -> NoReturn:
+    """Replace this process by a new daemon with the same settings. The pipes that its starter passed are gone."""
+    command = [word for word in sys.orig_argv if not word.partition("=")[0].endswith("-descriptor")]
+    if key:
+        reader, writer = os.pipe()
+        os.write(writer, key.encode())
+        os.set_inheritable(reader, True)
+        command.append(f"--key-descriptor={reader}")
+    os.execv(sys.executable, command)
 
 
 def _flags(arguments: Sequence[str]) -> dict[str, str]:

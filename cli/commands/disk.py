@@ -1,4 +1,4 @@
-"""`freecloud disk`: show what fills each node's disk, and delete what can be spared."""
+"""`freecloud disk`: show what fills each node's disk, delete what can be spared, and move data to a second disk."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from cli import output
+from cli.commands import disk_move
 from cli.options import about, client_of, common, verb, verbs
 from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
-    from daemon.documents.disk import DiskPruned, DiskUsage
+    from daemon.documents.disk import DataDisk, DiskPruned, DiskUsage, NodeDisk
 
 MEASURE_S, PRUNE_S = 90.0, 900.0
 
@@ -26,6 +27,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     for action in pruning._actions:
         action.default = argparse.SUPPRESS  # keeps the value of a flag in front of the subcommand
     pruning.add_argument("--all", action="store_true", help="also delete what a rollback to an older release may need")
+    summary = "move this node's volumes, files and PostgreSQL to a second disk"
+    moving = verb(place, "move", summary, disk_move.run, "freecloud disk move /mnt/data/freecloud")
+    for action in moving._actions:
+        action.default = argparse.SUPPRESS
+    disk_move.configure(moving)
 
 
 def show(options: argparse.Namespace) -> int:
@@ -66,10 +72,16 @@ def _print_sizes(usage: DiskUsage) -> None:
     ]
     rows.append(["total", *("over " * (not node["complete"]) + format_size(node["used_bytes"]) for node in nodes)])
     rows.append(["prunable", *(format_size(node["prunable_bytes"]) for node in nodes)])
-    rows.append(
-        ["free", *(f"{format_size(node['free_bytes'])} of {format_size(node['size_bytes'])}" for node in nodes)]
-    )
+    rows.append(["free", *map(_free, nodes)])
+    if any(disks := [node.get("data_disk") for node in nodes]):
+        rows.append(["data disk", *(disk["directory"] if disk else "-" for disk in disks)])
+        rows.append(["data disk used", *(format_size(disk["used_bytes"]) if disk else "-" for disk in disks)])
+        rows.append(["data disk free", *(_free(disk) if disk else "-" for disk in disks)])
     output.table(["kind", *(node["node"] for node in nodes)], rows)
+
+
+def _free(disk: NodeDisk | DataDisk) -> str:
+    return f"{format_size(disk['free_bytes'])} of {format_size(disk['size_bytes'])}"
 
 
 def _print_prunable(usage: DiskUsage) -> None:

@@ -188,7 +188,29 @@ def _home(home: Path) -> Iterator[Finding]:
     if state.st_uid not in (os.getuid(), 0) and os.getuid() != 0:
         yield _finding(False, f"{home} belongs to another user", "run this as that user, or choose another --home")
     yield _closed(home)
+    yield from _data_disk(home)
     yield from _stop_timeout(home)
+
+
+def _data_disk(root: Path) -> Iterator[Finding]:
+    from daemon.config.data_record import read_record
+    from daemon.config.home import Home  # not on Windows
+    from daemon.disk.directory import checked_marker
+
+    if not os.access(Home(root).data_record, os.R_OK):
+        return
+    try:
+        if (current := read_record(Home(root)).current) is None:
+            return
+        checked_marker(Home(root), current)
+    except FreecloudError as error:
+        yield _finding(False, f"{error.what}: {error.why}", error.hint)
+        return
+    free = shutil.disk_usage(current.path).free
+    text = f"data directory {current.path} has {free >> 20} MiB free"
+    yield _finding(free > DISK_FREE_MIN, text, "free some disk space, but delete nothing inside the data directory")
+    if _mode(Path(current.path), follow=True) & 0o066:
+        yield _finding(False, f"other users can access {current.path}", shlex.join(["chmod", "go-rw", current.path]))
 
 
 def _stop_timeout(home: Path) -> list[Finding]:

@@ -84,8 +84,8 @@ def _wait_until_gone(options: argparse.Namespace) -> None:
     """Return when the daemon and its apps have ended, so that the home may be moved or removed."""
     if node_of(options) or not is_linux():
         return
-    from cli.service.processes import shims_of
     from daemon.config.home import Home, daemon_pid
+    from daemon.local.app_processes import shims_of
 
     home, began, is_told = Home(home_of(options)), time.monotonic(), False
     limit = began + STOP_TIMEOUT_S

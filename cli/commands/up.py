@@ -33,7 +33,7 @@ FLAGS = (
     *("expose", "inside", "domain_suffix", "https", "front", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("expose_dns", "ingress_names", "names", "s3_url", "tls_cert", "tls_key"),
     *("public_url", "stun", "webrtc", "discovery", "timing", "peers", "local_ports"),
-    *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror", "local_git_hosts"),
+    *("local_registries", "insecure_registries", "registry_ca", "docker_hub_mirror", "local_git_hosts", "data_dir"),
 )
 
 MIRROR_VARIABLE = "FREECLOUD_PACKAGE_MIRROR"
@@ -46,9 +46,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         parser.add_argument(
             "--part-time", action="store_true", help="this machine sleeps or is often off, so nothing may wait for it"
         )
-    parser.add_argument(
-        "--home", metavar="DIR", help="state directory (env: FREECLOUD_HOME; default: ~/.local/share/freecloud)"
-    )
+    _configure_directories(parser)
     parser.add_argument("--name", help="name of this node (default: the host name)")
     parser.add_argument("--zone", help="failure domain of this node, such as a site or a region")
     parser.add_argument("--provider", help="name of the provider that hosts this machine")
@@ -98,6 +96,24 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         example = "freecloud join fc1_… --listen 192.168.1.11:6700"
     parser.epilog = f"example:\n  {example}"
     parser.set_defaults(run=run, command=name)
+
+
+def _configure_directories(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--home", metavar="DIR", help="state directory (env: FREECLOUD_HOME; default: ~/.local/share/freecloud)"
+    )
+    parser.add_argument(
+        "--data-dir",
+        metavar="DIR",
+        type=absolute_path,
+        help="directory on a second disk for volumes, files and PostgreSQL (default: the state directory)",
+    )
+
+
+def absolute_path(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("the path is empty")
+    return os.path.abspath(os.path.expanduser(text))  # noqa: PTH100, PTH111 (links in the owner's path stay)
 
 
 def _configure_domains(parser: argparse.ArgumentParser) -> None:

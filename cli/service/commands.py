@@ -83,6 +83,7 @@ def run_install(options: argparse.Namespace) -> int:
         user=service.manager.user,
         environment_file=str(service.environment_file),
         hosts=settings.listening_hosts(config),
+        data_directory=home.data_directory() or config.data_dir,
     )
     if options.print:
         printed: ServiceUnit = {"path": str(service.path), "text": text}
@@ -138,7 +139,8 @@ def run_uninstall(options: argparse.Namespace) -> int:
     if options.json:
         output.result(_described(service, home))
     else:
-        output.note(f"removed {service.path}; the node's data stays in {home.root}")
+        folders = filter(None, (home.root, home.data_directory()))
+        output.note(f"removed {service.path}; the node's data stays in {' and '.join(map(str, folders))}")
     return 0
 
 
@@ -202,7 +204,7 @@ def _warn_of_short_shutdown(home: Home) -> None:
 
 
 def _note_unlimited_apps(home: Home, outside: Daemon | None) -> None:
-    from cli.service.processes import shims_of
+    from daemon.local.app_processes import shims_of
 
     if outside is not None and shims_of(home):
         output.note("running apps were not interrupted; `freecloud apps restart` moves them to the service's cgroups")

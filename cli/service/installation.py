@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 READY_S = 120.0
 POLL_S = 0.2
+WAITING = ("daemon.no-address", "daemon.no-data-disk")
 SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
 
 
@@ -134,9 +135,11 @@ class Service:
                     status: Status = Client(home.socket, on_stale=lambda seconds: None).get("/v1/status")
                     return status
                 except FreecloudError as error:  # it does not serve yet
-                    if error.stable_code == "daemon.no-address":  # probably mistyped, so restore what ran before
+                    if error.stable_code in WAITING:  # probably a mistake, so restore what ran before
                         what = f"{self.name} did not start"
                         raise FailedError(what, why=error.why, hint=error.hint, code="service.failed") from error
+                    if error.stable_code == "daemon.moving-data":
+                        deadline = time.monotonic() + READY_S
             if time.monotonic() > deadline:
                 raise DeadlineError(f"{self.name} is running, but did not answer within {READY_S:.0f} s", hint=hint)
             time.sleep(POLL_S)

@@ -1,25 +1,19 @@
-"""Finds a node's processes: a daemon that was started outside systemd, and the supervisor processes of its apps."""
+"""Finds, stops and restarts a daemon that was started outside systemd."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from daemon.config.home import Home, daemon_pid
+from daemon.local.app_processes import process_words, stop_shims, wait_until
 from mesh.errors import FailedError
 
 DAEMON_STOP_S = 30.0
-APPS_STOP_S = 75.0
-"""Whatever the grace period, a shim kills its app at most 70 seconds after its daemon has stopped."""
-
-SHIM = "/scheduler/runtimes/shim.py"
-POLL_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +30,11 @@ class Daemon:
         pid = daemon_pid(home)
         if pid is None:
             return None
-        command = _words(pid, "cmdline")
+        command = process_words(pid, "cmdline")
         if "daemon" not in command:
             why = f"its pid {pid} is not a daemon here, so it probably runs in a container"
             raise FailedError(f"cannot take over the daemon in {home.root}", why=why, hint="stop it first")
-        environment = dict(word.partition("=")[::2] for word in _words(pid, "environ"))
+        environment = dict(word.partition("=")[::2] for word in process_words(pid, "environ"))
         return cls(pid, command, environment, Path(f"/proc/{pid}/cwd").resolve())
 
     def flags(self) -> dict[str, str]:
@@ -50,7 +44,7 @@ class Daemon:
         """Stop the daemon alone. Its apps keep running for the next one."""
         with suppress(ProcessLookupError):
             os.kill(self.pid, signal.SIGTERM)
-        if not _wait(lambda: daemon_pid(home) != self.pid, DAEMON_STOP_S):
+        if not wait_until(lambda: daemon_pid(home) != self.pid, DAEMON_STOP_S):
             raise FailedError(f"the running daemon (pid {self.pid}) did not stop within {DAEMON_STOP_S:.0f} s")
 
     def start_again(self, home: Home) -> None:
@@ -67,41 +61,13 @@ class Daemon:
             )
 
 
-def shims_of(home: Home) -> list[int]:
-    """Return the pids of the shims whose run directory is in this state directory."""
-    found = []
-    for entry in Path("/proc").glob("[0-9]*"):
-        words = _words(int(entry.name), "cmdline")
-        is_shim = len(words) == 5 and words[3].endswith(SHIM)
-        with suppress(OSError):  # it has ended
-            if is_shim and Path(words[4]).is_relative_to(home.root) and entry.stat().st_uid == os.getuid():
-                found.append(int(entry.name))
-    return found
-
-
 def stop_apps(home: Home) -> bool:
     """Send SIGTERM to the apps of a stopped daemon, stop its Caddy, and return whether the apps all ended."""
-    for pid in shims_of(home):
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGTERM)
-    if home.front_socket.exists():
-        from daemon.edge.front.control import stop_shim
 
-        stop_shim(home)
-    return _wait(lambda: not shims_of(home), APPS_STOP_S)
+    def stop_front() -> None:
+        if home.front_socket.exists():
+            from daemon.edge.front.control import stop_shim
 
+            stop_shim(home)
 
-def _wait(is_done: Callable[[], bool], seconds: float) -> bool:
-    deadline = time.monotonic() + seconds
-    while not is_done():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(POLL_S)
-    return True
-
-
-def _words(pid: int, name: str) -> list[str]:
-    try:
-        return os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes()).split("\0")[:-1]
-    except OSError:  # it has ended, or belongs to another user
-        return []
+    return stop_shims(home, stop_front)

@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from pathlib import PurePath
 
 from daemon.config.config import CREDENTIAL, WAIT_VARIABLE
 from mesh.errors import EXIT_STATUS, Kind, UsageError
@@ -17,6 +18,7 @@ HEADER = (
     "# Written by `freecloud service install`, which replaces this file. Use `systemctl edit` for your own changes."
 )
 CREDENTIAL_KEYS = ("LoadCredential", "LoadCredentialEncrypted")
+UNIT_NAME_CHARS_MAX = 255
 
 EXIT_EXEC, EXIT_CREDENTIALS = 203, 243
 """systemd's own exit statuses for a program that it cannot execute, and for a credential that it cannot load."""
@@ -33,13 +35,23 @@ class Settings:
     credential: tuple[str, str] | None = None  # one of CREDENTIAL_KEYS, and the passphrase file
 
 
-def render(settings: Settings, *, python: str, user: bool, environment_file: str, hosts: Iterable[str] = ()) -> str:
+def render(
+    settings: Settings,
+    *,
+    python: str,
+    user: bool,
+    environment_file: str,
+    hosts: Iterable[str] = (),
+    data_directory: PurePath | None = None,
+) -> str:
     """Return the unit file.
 
     Args:
         user: Whether it is for a user's service manager, which cannot depend on system units.
         environment_file: The file for variables that may contain passwords. It need not exist.
         hosts: IP addresses that the node listens on, and that may not be assigned yet early in a boot.
+        data_directory: The unit starts after its mount and stops before it. It does not require the mount, because
+            systemd would not start it again when a missing disk appears; the daemon waits instead.
 
     Raises:
         UsageError: A value cannot be expressed in a unit file.
@@ -49,6 +61,8 @@ def render(settings: Settings, *, python: str, user: bool, environment_file: str
     lines = [HEADER, "[Unit]", "Description=freecloud node"]
     if not user:
         lines += ["Wants=network-online.target", "After=network-online.target", f"RequiresMountsFor={quote(home)}"]
+    if not user and data_directory is not None:
+        lines.append(f"After={' '.join(_mount_units(data_directory))}")
     lines += ["StartLimitIntervalSec=30min", "StartLimitBurst=100", "", "[Service]", "Type=exec"]
     if hosts := list(hosts):
         lines += [f"ExecStartPre=-{_command([*hooks, 'wait-for-addresses', *hosts])}", "TimeoutStartSec=4min"]
@@ -81,6 +95,18 @@ def render(settings: Settings, *, python: str, user: bool, environment_file: str
         f"WantedBy={'default.target' if user else 'multi-user.target'}",
     ]
     return "\n".join(lines) + "\n"
+
+
+def _mount_units(path: PurePath) -> list[str]:
+    """Return the name of every mount unit that could hold a path."""
+    names = map(_mount_unit, (*reversed(path.parents[:-1]), path))
+    return [name for name in names if len(name) <= UNIT_NAME_CHARS_MAX]
+
+
+def _mount_unit(path: PurePath) -> str:
+    """Return the name of a path's mount unit, as `systemd-escape --path` spells it."""
+    escaped = re.sub(rb"^\.|[^A-Za-z0-9:_./]", lambda found: b"\\x%02x" % found[0][0], bytes(path).lstrip(b"/"))
+    return escaped.decode().replace("/", "-") + ".mount"
 
 
 def parse(text: str) -> Settings | None:

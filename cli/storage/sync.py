@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 SIGNS = {"upload": "+", "download": "+", "replace": "~", "remove": "-"}
 
+DATA_MARKER = "freecloud-data.json"
 NODE_KEY = "identity/node.pem"
 
 
@@ -215,10 +216,10 @@ def _refuse_state_directories(steps: list[Step]) -> None:
     changed = {step.path if step.is_folder else step.path.parent for step in steps if step.action != "download"}
     folders = {each.resolve() for each in changed}
     for above in {above for folder in folders for above in (folder, *folder.parents)}:
-        if os.access(above / NODE_KEY, os.F_OK):
+        if os.access(above / NODE_KEY, os.F_OK) or os.access(above / DATA_MARKER, os.F_OK):
             raise UsageError(
                 f"refusing to change {above}",
-                why="it is a node's state directory",
+                why="it is a node's state directory or data directory",
                 hint="nothing was changed; choose a folder that does not contain it",
             )
 

@@ -208,7 +208,9 @@ class Api:
             recording.note_query(request.query_params)
         if operation.media_type == LINES:
             held.enter_context(self._streams.place(principal))
-        if operation.adds:
+        if operation.adds_data:
+            self._services.headroom.check_data_addition()
+        elif operation.adds:
             self._services.headroom.check_addition()
         elif self._reserve is not None:
             self._reserve.make_room(READ_BYTES if scope["method"] in ("GET", "HEAD") else WRITE_BYTES)

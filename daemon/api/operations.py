@@ -119,6 +119,7 @@ class Operation[D]:
         query: The allowed query parameters, built by `schema`. Others are rejected.
         media_type: JSON, LINES for streamed JSON lines, or CONTENT for an object's bytes, which `answer` describes.
         adds: Whether it adds lasting data to the cluster state or the disk, and so is refused when space is low.
+        adds_data: Like `adds`, for files, volumes, replicas or PostgreSQL databases, which may be on a data disk.
         also_json: Whether a client that accepts only JSON gets a streamed response as a single JSON document.
         is_job: Whether it is long work that a stop of the node would waste. It is listed in `jobs` while it runs.
     """
@@ -135,6 +136,7 @@ class Operation[D]:
     query: dict[str, Any] = field(default_factory=lambda: schema())
     also_json: bool = False
     is_job: bool = False
+    adds_data: bool = False
 
     @property
     def template(self) -> str:

@@ -35,6 +35,7 @@ from daemon.sql.database import Database
 from daemon.sql.shards.service import Shards
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from scheduler.app_exec import AppExec
@@ -96,6 +97,7 @@ class Services(AppComponents):
     sandbox_report: SandboxReport
     registration_notice: Callable[[], str]  # why this boot is not registered yet, or "" once it is
     stop: Callable[[], None]
+    stop_with: Callable[[FreecloudError], None]
 
 
 Progress = Callable[[str], Awaitable[None]]

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable
 
 DISK_FULL = "disk-full"
+DATA_DISK_FULL = "data-disk-full"
 """The code of the alert, and of the condition in a node's gossip record."""
 
 MISSING_COPIES = "missing-copies"

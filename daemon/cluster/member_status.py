@@ -7,7 +7,7 @@ from math import inf
 import trio
 
 from consensus.ledger.records import Member, MemberStatus
-from daemon.base.advice import DISK_FULL
+from daemon.base.advice import DATA_DISK_FULL, DISK_FULL
 from daemon.cluster.core import NodeCore
 from daemon.documents.nodes import NodeState
 from gossip.members import MemberState
@@ -49,6 +49,11 @@ def observed(core: NodeCore, node_id: NodeId) -> Observed:
     if is_untrusted and view.state is MemberState.ALIVE:  # it would have sent a change at once
         age_s = known_s
     return Observed(view.state.value, view.record, age_s, known_s, not view.is_indirect)
+
+
+def has_full_data_disk(seen: Observed) -> bool:
+    """Return whether a running member reports that its data disk is full."""
+    return seen.state == "alive" and seen.record is not None and DATA_DISK_FULL in seen.record.conditions
 
 
 def has_full_disk(seen: Observed) -> bool:

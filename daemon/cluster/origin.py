@@ -137,9 +137,12 @@ def renew_origin(home: Home) -> None:
 
 def _record(home: Home, origin: Path, fingerprint: int, boot_counter: int, *, is_reserved: bool) -> bytes | None:
     """Build the content of the file `origin`; return None if the files cannot be told from copies of them."""
-    facts = [_identity(path.resolve()) for path in (home.root, home.place, origin)]
+    facts = [file_identity(path.resolve()) for path in (home.root, home.place, origin)]
     if not is_reserved:
-        facts += [_identity(home.origin_link) if home.origin_link.is_symlink() else None, home.place.stat().st_mtime_ns]
+        facts += [
+            file_identity(home.origin_link) if home.origin_link.is_symlink() else None,
+            home.place.stat().st_mtime_ns,
+        ]
     if None in facts:
         return None
     return b"%d %d %08x\n" % (fingerprint, boot_counter, zlib.crc32(repr((fingerprint, boot_counter, facts)).encode()))
@@ -148,7 +151,7 @@ def _record(home: Home, origin: Path, fingerprint: int, boot_counter: int, *, is
 def _make_link(home: Home) -> None:
     """Create `origin.link` if it is missing and would be of use."""
     link = home.origin_link
-    if link.is_symlink() or _identity(home.place) is None:
+    if link.is_symlink() or file_identity(home.place) is None:
         return
     try:
         link.unlink(missing_ok=True)  # a copy that follows links leaves a regular file
@@ -156,14 +159,14 @@ def _make_link(home: Home) -> None:
         first = _file_handle(link)
         link.unlink()
         link.symlink_to(home.place.name)
-        if _identity(link) == first:  # an NFS server that gives a new file the handle of a deleted one
+        if file_identity(link) == first:  # an NFS server that gives a new file the handle of a deleted one
             link.unlink()
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.ENOSYS):  # no symbolic links here
             raise
 
 
-def _identity(path: Path) -> int | bytes | None:
+def file_identity(path: Path) -> int | bytes | None:
     """Return a value that a file keeps for life and does not share with its copies. A link is not followed."""
     return _birth_time_ns(path) or _file_handle(path)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +15,8 @@ from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config, is_loopback
 from daemon.config.exposure import exposure_of, is_ingress_open
+from daemon.config.home import Home
+from daemon.local.headroom import free_bytes_to_report
 from daemon.local.node_usage import CpuUse
 from daemon.local.shares import ShareWatch
 from daemon.version import VERSION
@@ -203,7 +204,7 @@ class OwnRecord:
             feature_level=advertised_level(self._config.home),
             cpus=capacity.cpus,
             memory_bytes=capacity.memory_bytes,
-            disk_free_bytes=shutil.disk_usage(self._config.home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
+            disk_free_bytes=free_bytes_to_report(Home(Path(self._config.home)), DISK_STEP_BYTES),
             load_percent=load_to_publish(load_percent, self._last.load_percent if self._last else None),
             takes_apps=self._sandbox != "none" or self._config.unsandboxed,
             sandbox=self._sandbox,

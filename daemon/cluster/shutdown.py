@@ -113,12 +113,12 @@ class Shutdown:
         self.undo_drain: Callable[[], Awaitable[None]] | None = None
         """Set if the node was drained only for a shutdown of its machine, and so must be missed if it stays away."""
 
-    async def run(self, reason: ShutdownReason) -> None:
+    async def run(self, reason: ShutdownReason, *, stops_apps: bool = False) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
         if reason is not ShutdownReason.FENCED:
             await self._leave_pair()
             await self._hand_over_postgres()
-        if reason is not ShutdownReason.TEMPORARY:
+        if stops_apps or reason is not ShutdownReason.TEMPORARY:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
             await self._stop_postgres()
         with trio.move_on_after(SHUTDOWN_S):

@@ -67,6 +67,7 @@ SETTINGS = (
     "unsandboxed",
     "part_time",
     "labels",
+    "data_dir",
     *DOMAIN_SETTINGS,
     *API_SETTINGS,
     *NETWORK_SETTINGS,
@@ -106,6 +107,7 @@ class Config:
 
     home: Path
     name: str
+    data_dir: Path | None = None  # where the data is to be; `Home.data_directory` says where it is
     zone: str = ""
     provider: str = ""
     labels: tuple[tuple[str, str], ...] = ()
@@ -172,6 +174,7 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
     config = Config(
         home=root,
         name=check_name(str(setting("name") or _host_name())),
+        data_dir=_data_dir(setting("data_dir")),
         zone=check_text("zone", str(setting("zone") or "")),
         provider=check_text("provider", str(setting("provider") or "")),
         labels=_labels(setting("labels")),
@@ -198,6 +201,14 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         raw_passphrase=raw_passphrase,
     )
     return _check_reachable(config)
+
+
+def _data_dir(value: object) -> Path | None:
+    if value in (None, ""):
+        return None
+    if not isinstance(value, str) or not value.isprintable() or not os.path.isabs(os.path.expanduser(value)):  # noqa: PTH111, PTH117
+        raise UsageError(f"data_dir must be an absolute path, not {value!r}")
+    return Path(value).expanduser()
 
 
 def _check_reachable(config: Config) -> Config:

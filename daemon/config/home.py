@@ -33,6 +33,10 @@ HOME/
   ports.json         the ports in use, kept across restarts
   shares.json        the folders of this machine that apps may mount
   lost+found/        quarantined state, which is never deleted
+  data-disk.json     where the data directory is, and how far a move has got; see `daemon.config.data_record`
+
+On a node with a data disk, the `DATA_FOLDERS` are symbolic links into its data directory. Their paths therefore never
+change, and nothing can be written to them while that disk is not mounted.
 """
 
 from __future__ import annotations
@@ -56,13 +60,16 @@ _ADDRESS = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9.-]+):([0-9]{1,5})")
 SQL_PORT = 6754
 """In the name of the socket, whatever port is free for TCP: a home has one address that never changes."""
 
+DATA_FOLDERS = ("chunks", "apps", "volumes", "postgres")
+"""The folders on a data disk. `apps` is among them, because replicas have hard links to the files of volumes."""
+
 SOCKET_PATH_BYTES_MAX = 107
 """sun_path of Linux has 108 bytes with its NUL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """The paths in one state directory. Only `prepare` touches the disk."""
+    """The paths in one state directory. Only `prepare` and `data_directory` touch the disk."""
 
     root: Path
 
@@ -210,6 +217,16 @@ class Home:
     def lost_and_found(self) -> Path:
         return self.root / "lost+found"
 
+    @property
+    def data_record(self) -> Path:
+        return self.root / "data-disk.json"
+
+    def data_directory(self) -> Path | None:
+        """Return the directory on the data disk, which may be absent now, or None if the node has no data disk."""
+        if self.chunks.is_symlink() and self.data_record.exists():
+            return self.chunks.readlink().parent
+        return None
+
     def prepare(self) -> None:
         """Make the folder and its parts, readable by their owner alone.
 
@@ -225,10 +242,12 @@ class Home:
         try:
             self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
             ledger = self.log, self.snapshots, self.parts
-            for folder in (self.identity, *ledger, self.bundles, self.chunks, self.logs, self.socket.parent, self.sql):
+            for folder in (self.identity, *ledger, self.bundles, self.logs, self.socket.parent, self.sql):
                 folder.mkdir(mode=0o700, exist_ok=True)
-            # An app's own user must be able to pass through to its replica's folder, and see nothing else.
-            self.apps.mkdir(mode=0o711, exist_ok=True)
+            if not self.data_record.exists():  # otherwise they may be on a disk that is not mounted yet
+                self.chunks.mkdir(mode=0o700, exist_ok=True)
+                # An app's own user must be able to pass through to its replica's folder, and see nothing else.
+                self.apps.mkdir(mode=0o711, exist_ok=True)
             self.lost_and_found.mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
             raise UsageError(

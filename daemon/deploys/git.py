@@ -166,7 +166,7 @@ class BranchDeployer:
         services, caller = self._services, Caller(for_app("the followed repository", app))
         origin = Origin(commit, is_dirty=False, accepted_at=services.ledger.state.applied)
         deployment = replace(_deployment(source, commit, prepared, is_named=True), origin=origin, guard=guard)
-        services.headroom.check_addition()
+        services.headroom.check_data_addition()
         draft = await first_draft(services, caller, deployment)
         return await self._run(app, lambda emit: deploy(services, caller, deployment, draft, emit))
 

@@ -1,4 +1,4 @@
-"""Measures this node's state directory, and prunes it with the collectors of builds and of layer caches."""
+"""Measures this node's state and data directories, and prunes with the collectors of builds and layer caches."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ import trio
 from daemon.apps.images.building import prune_build_caches
 from daemon.apps.images.service import ImageService
 from daemon.disk.kinds import BUCKETS, FILES, PATHS
-from daemon.disk.messages import Measured, Pruned
+from daemon.disk.messages import DataDisk, Measured, Pruned
+from mesh.added_fields import at_level
 from mesh.errors import DiskError, FreecloudError, MissingError, RefusedError
+from mesh.levels import MINIMUM_LEVEL
 from scheduler.builds.toolchain import INDEX_CACHE
 from scheduler.containers.wrapping import as_root_of_containers
 from storage.chunks.lazy_store import LazyChunkStore
@@ -54,20 +56,26 @@ class LocalDisk:
         spare = dict.fromkeys(await self._spare(everything=True), SPARE_WITH_ALL)
         spare |= dict.fromkeys(await self._spare(everything=False), SPARE)
         sizes, problem = await self._walk(spare)
-        kinds: Counter[str] = Counter()
+        data_disk, kinds = None, Counter[str]()
+        if (directory := self._core.home.data_directory()) is not None:
+            data_sizes, data_problem = await self._walk({}, directory)
+            kinds.update(data_sizes)
+            problem = problem or data_problem
+            data_disk = DataDisk(str(directory), *await _size_and_free(directory), kinds.total())
         for label, size_bytes in sizes.items():
             kinds[label.partition(" ")[0]] += size_bytes
         warnings = filter(None, (problem, await self._divide_chunks(kinds)))
-        status = await trio.to_thread.run_sync(os.statvfs, self._root)
-        return Measured(
-            size_bytes=status.f_blocks * status.f_frsize,
-            free_bytes=status.f_bavail * status.f_frsize,
+        measured = Measured(
+            *await _size_and_free(self._root),
             kinds=tuple((+kinds).most_common()),
             prunable_bytes=_total(sizes, SPARE),
             prunable_all_bytes=_total(sizes, SPARE, SPARE_WITH_ALL),
             is_complete=not problem,
             warnings=tuple(warnings),
+            data_disk=data_disk,
         )
+        mesh = self._core.ledger.state.mesh
+        return at_level(measured, mesh.feature_level if mesh else MINIMUM_LEVEL)
 
     async def prune(self, *, everything: bool) -> Pruned:
         """Delete what `measure` counts as prunable. The collectors decide again, under their own locks."""
@@ -102,11 +110,11 @@ class LocalDisk:
             raise DiskError("cannot list the builds", why=str(error)) from error
         return paths + [self._images.channel.folder / INDEX_CACHE] * everything
 
-    async def _walk(self, spare: Mapping[Path, str]) -> tuple[dict[str, int], str]:
+    async def _walk(self, spare: Mapping[Path, str], root: Path | None = None) -> tuple[dict[str, int], str]:
         """Return the sizes by label, and the reason why they are too low, if they are."""
         labels = labels_with({str(path.relative_to(self._root)): mark for path, mark in spare.items()})
         last = sorted(set(labels.values()) - set(PATHS.values()))
-        request = {"root": str(self._root.absolute()), "labels": labels, "last": last, "limit_s": WALK_S}
+        request = {"root": str((root or self._root).absolute()), "labels": labels, "last": last, "limit_s": WALK_S}
         what, command = "cannot measure the state directory", await self._command()
         try:
             with trio.fail_after(WALK_S + HUNG_S):
@@ -157,6 +165,11 @@ class LocalDisk:
             seen |= names
             after, has_more = page.after, bool(page.after)
         return size_bytes
+
+
+async def _size_and_free(folder: Path) -> tuple[int, int]:
+    status = await trio.to_thread.run_sync(os.statvfs, folder)
+    return status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize
 
 
 def labels_with(marks: Mapping[str, str]) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
@@ -17,6 +18,14 @@ class Measure:
     pass
 
 
+@dataclass(frozen=True, slots=True)
+class DataDisk:
+    directory: str
+    size_bytes: int
+    free_bytes: int
+    used_bytes: int
+
+
 @DISK.message("disk.measured")
 @dataclass(frozen=True, slots=True)
 class Measured:
@@ -27,6 +36,7 @@ class Measured:
     prunable_all_bytes: int
     is_complete: bool
     warnings: tuple[str, ...]
+    data_disk: DataDisk | None = added(31, None)
 
 
 @DISK.message("disk.prune")

@@ -113,12 +113,20 @@ class Walk:
             raise LimitError(f"measuring stopped after {LINKED_MAX:,} files with hard links")
 
 
+def mount_table() -> dict[str, str]:
+    """Return the type of the file system at each mount point."""
+    table = {}
+    with open("/proc/self/mountinfo", "rb") as file:  # noqa: PTH123
+        for line in file:
+            place = re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), line.split(b" ")[4])
+            table[os.fsdecode(place)] = os.fsdecode(line.partition(b" - ")[2].split(b" ")[0])
+    return table
+
+
 def mounts_below(root: str) -> set[str]:
     """Return the relative paths of the mount points in a directory. A bind mount need not have a device of its own."""
-    with open("/proc/self/mountinfo", "rb") as file:  # noqa: PTH123
-        places = [re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), line.split(b" ")[4]) for line in file]
     prefix = os.path.realpath(root).rstrip("/") + "/"
-    return {path.removeprefix(prefix) for path in map(os.fsdecode, places) if path.startswith(prefix)}
+    return {path.removeprefix(prefix) for path in mount_table() if path.startswith(prefix)}
 
 
 def main() -> None:

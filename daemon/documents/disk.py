@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 UnansweredReason = Literal["unreachable", "older", "untrusted", "failed"]
 
@@ -14,13 +14,23 @@ class DiskKind(TypedDict):
     size_bytes: int  # Space that it takes on the disk
 
 
+class DataDisk(TypedDict):
+    """The disk that holds a node's volumes, files, replicas and PostgreSQL."""
+
+    directory: str  # The node's data directory
+    size_bytes: int  # Size of its file system
+    free_bytes: int  # Free space on that file system
+    used_bytes: int  # Space that the data directory takes
+
+
 class NodeDisk(TypedDict):
     """The use of one node's disk."""
 
     node: str  # Name of the node
     size_bytes: int  # Size of the file system that holds the state directory
     free_bytes: int  # Free space on that file system
-    used_bytes: int  # Space that the state directory takes, which is the sum of `kinds`
+    used_bytes: int  # Space that the state directory and the data directory take, which is the sum of `kinds`
+    data_disk: NotRequired[DataDisk]  # Only if the node has one
     kinds: list[DiskKind]  # Largest first; empty kinds are left out
     prunable_bytes: int  # What a prune would free, apart from the images in the mesh's store
     prunable_all_bytes: int  # The same for a prune with `all`
@@ -44,6 +54,19 @@ class DiskUsage(TypedDict):
     prunable_image_bytes: int  # Images that a prune would delete from the mesh's store, counted once
     prunable_all_image_bytes: int  # The same for a prune with `all`
     warnings: list[str]  # What could not be measured, apart from single nodes
+
+
+class DiskMoveLine(TypedDict):
+    """One line of the progress of a move of a node's data."""
+
+    text: str  # What the node is doing
+    restarts: bool  # True in the last line if the node now restarts to finish the move
+
+
+class DiskMoveCancelled(TypedDict):
+    """The result of giving up a move."""
+
+    warnings: list[str]  # What was not deleted
 
 
 class NodePruned(TypedDict):

@@ -10,6 +10,8 @@ MetricName = Literal[
     "node_memory_total_bytes",
     "node_disk_used_bytes",
     "node_disk_total_bytes",
+    "node_data_disk_used_bytes",
+    "node_data_disk_total_bytes",
     "daemon_memory_bytes",
     "app_cpu_percent",
     "app_memory_bytes",

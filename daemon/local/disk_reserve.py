@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import trio
 
@@ -35,21 +36,23 @@ WRITE_BYTES = 6 * MIB
 
 
 class DiskReserve:
-    """The reserved space on a state directory's file system. Its only lasting state is the file."""
+    """The reserved space on a state directory's file system, and on its data disk. Its only state is the files."""
 
     def __init__(self, home: Home) -> None:
         self._home = home
         self._is_complete = False  # the file's size does not tell, because a copy of it may have holes
+        self._data = None if (directory := home.data_directory()) is None else DiskReserve(Home(directory))
 
     async def keep_filled(self) -> None:
         """Reserve the released space again whenever the disk has room, until cancelled."""
         while True:
             await sleep_on_grid(REFILL_S)
-            if not self._is_complete:
+            if not self._is_complete or (self._data is not None and not self._data._is_complete):
                 await trio.to_thread.run_sync(self.refill)
 
     def refill(self) -> None:
         """Reserve the whole space if the disk has ample room. This blocks."""
+        self._on_data_disk(DiskReserve.refill)
         free_bytes, capacity_bytes = self._measure()
         if capacity_bytes == 0 or free_bytes < 3 * capacity_bytes:
             return
@@ -66,11 +69,13 @@ class DiskReserve:
 
     def make_room(self, needed_bytes: int = WRITE_BYTES) -> None:
         """Release space until `needed_bytes` are free, or until only the part for starts is left."""
+        self._on_data_disk(lambda reserve: reserve.make_room(needed_bytes))
         free_bytes, capacity_bytes = self._measure()
         self._release(needed_bytes - free_bytes, kept_bytes=capacity_bytes // 4)
 
     def make_room_to_start(self) -> None:
         """Release the space for a start. Without a reserve, delete that of the Raft log, which recreates it."""
+        self._on_data_disk(DiskReserve.make_room_to_start)
         self._release(START_BYTES - self._measure()[0], kept_bytes=0)
         if self._measure()[0] < READ_BYTES:
             from consensus.log.log_store import BALLAST  # an untrusted node does not otherwise load the log
@@ -87,6 +92,11 @@ class DiskReserve:
                     raise
             self.make_room_to_start()
         return await step()
+
+    def _on_data_disk(self, action: Callable[[DiskReserve], None]) -> None:
+        with suppress(OSError):  # the node notices by itself that this disk has failed, and waits for it
+            if self._data is not None and self._home.chunks.is_dir():
+                action(self._data)
 
     def _release(self, lacking_bytes: int, *, kept_bytes: int) -> None:
         path = self._home.reserve

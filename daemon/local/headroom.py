@@ -4,6 +4,8 @@ Low memory rejects external HTTP requests. A full disk rejects additions through
 from other nodes. A full cluster state rejects additions. Mesh traffic is never rejected, and the size limits never
 block reads or deletions, because those keep the node working and free space.
 
+A full data disk rejects only what would be stored on it: files, volumes, replicas and PostgreSQL databases.
+
 A shortage appears in `status`, and as an event when it begins and ends. The node resumes automatically.
 """
 
@@ -63,14 +65,37 @@ class DiskUse:
     used_percent: float
     free_bytes: int
     ledger_bytes: int
+    data: DiskUse | None = None  # of the data disk, if the node has one
 
 
 def disk_in_use(home: Home) -> DiskUse:
-    """Measure the state directory's disk usage. Blocks that are reserved for root do not count as free."""
-    status = os.statvfs(home.root)
-    used, free = status.f_blocks - status.f_bfree, status.f_bavail
+    """Measure the usage of a node's disks. Blocks that are reserved for root do not count as free."""
     ledger_bytes = sum(_sizes(home.log)) + max(_sizes(home.snapshots), default=0)
-    return DiskUse(100 * used / max(1, used + free), free * status.f_frsize, ledger_bytes)
+    return DiskUse(*_usage(home.root), ledger_bytes, _data_disk_use(home))
+
+
+def free_bytes_to_report(home: Home, step_bytes: int) -> int:
+    """Return the free space for replicas and volumes, rounded down to a step. It is 0 if either disk has no step."""
+    free_bytes, data = _usage(home.root)[1], _data_disk_use(home)
+    if data is not None and free_bytes >= step_bytes:
+        free_bytes = data.free_bytes
+    return free_bytes // step_bytes * step_bytes
+
+
+def _data_disk_use(home: Home) -> DiskUse | None:
+    if home.data_directory() is None:
+        return None
+    try:
+        return DiskUse(*_usage(home.chunks), 0)
+    except OSError:  # the disk has gone; it accepts nothing until the node has noticed that and waits for it
+        return DiskUse(100.0, 0, 0)
+
+
+def _usage(folder: Path) -> tuple[float, int]:
+    """Return the percentage in use and the free bytes of a folder's file system."""
+    status = os.statvfs(folder)
+    used, free = status.f_blocks - status.f_bfree, status.f_bavail
+    return 100 * used / max(1, used + free), free * status.f_frsize
 
 
 def spared_bytes(folder: Path, limits: NodeLimits) -> int:
@@ -92,6 +117,10 @@ def sql_memory_bytes(limits: NodeLimits, quota: Callable[[], Quota] = node_quota
     return min(wanted, max(SQL_MEMORY_BYTES_MIN, quota_bytes // 2))
 
 
+def _is_past(use: DiskUse, percent: int) -> bool:
+    return use.used_percent >= percent and use.free_bytes < ROOMY_BYTES
+
+
 def _sizes(folder: Path) -> list[int]:
     """Return the sizes of a folder's files, skipping those that compaction deletes during the scan."""
     found = []
@@ -107,7 +136,7 @@ class Headroom:
 
     Args:
         memory: Returns the bytes in use by this process.
-        disk: Returns the usage of the state directory's disk.
+        disk: Returns the usage of the state directory's disk, and of the data disk.
         note: Adds an event, given its kind and text, when a shortage begins or ends.
         quota: Returns the memory limit in bytes of the node's container or service, if there is one.
     """
@@ -159,6 +188,22 @@ class Headroom:
         """Return whether this node rejects writes because of its disk."""
         return self._is_past(self.limits.disk_writes_percent)
 
+    def is_data_disk_full(self) -> bool:
+        """Return whether the disk of the volumes, files and PostgreSQL is too full for writes."""
+        return _is_past(self.data_use(), self.limits.disk_writes_percent)
+
+    def check_data_addition(self) -> None:
+        """Raise as `check_addition` does, and also if the data disk is too full for writes."""
+        self.check_addition()
+        if self.is_data_disk_full():
+            raise self._disk_full("this node is not accepting writes", "disk_writes_percent", of_data=True)
+
+    def check_chunk_copy(self) -> None:
+        """Raise UnavailableError if the disk of the chunks is too full to accept copies from other nodes."""
+        if _is_past(self.data_use(), self.limits.disk_copies_percent):
+            what = "this node is not accepting copies from other nodes"
+            raise self._disk_full(what, "disk_copies_percent", of_data=True)
+
     def check_addition(self) -> None:
         """Raise UnavailableError if the disk is too full for writes, or ExhaustedError if the cluster state is full."""
         if self.is_disk_full():
@@ -202,11 +247,15 @@ class Headroom:
             self._disk = (now, self.disk())
         return self._disk[1]
 
+    def data_use(self) -> DiskUse:
+        """Return the usage of the disk that holds the volumes, files and PostgreSQL."""
+        use = self.disk_use()
+        return use.data or use
+
     # --- thresholds ---------------------------------------------------------------------------------------------
 
     def _is_past(self, percent: int) -> bool:
-        use = self.disk_use()
-        return use.used_percent >= percent and use.free_bytes < ROOMY_BYTES
+        return _is_past(self.disk_use(), percent)
 
     def _memory_now(self) -> int:
         """Read the process's memory usage, or return the last reading if no file descriptor is available."""
@@ -236,25 +285,30 @@ class Headroom:
     def _ledger_size(self, limit: str) -> str:
         return f"{self.disk_use().ledger_bytes // MIB} MiB in use, limits.{limit} is {getattr(self.limits, limit)}"
 
-    def _disk_full(self, what: str, limit: str) -> UnavailableError:
-        why = f"its disk is full: {self._disk_share(limit)}"
+    def _disk_full(self, what: str, limit: str, *, of_data: bool = False) -> UnavailableError:
+        use = self.disk_use()
+        why = f"its disk is full: {self._disk_share(use, limit)}"
+        if of_data and use.data is not None:
+            why = f"its data disk is full: {self._disk_share(use.data, limit)}"
         hint = "free some space or remove stored files (see `freecloud disk`); the node then resumes automatically"
         return UnavailableError(what, why=why, hint=hint, code="limit.disk-mark")
 
-    def _disk_share(self, limit: str) -> str:
-        return f"{self.disk_use().used_percent:.0f}% in use, limits.{limit} is {getattr(self.limits, limit)}"
+    def _disk_share(self, use: DiskUse, limit: str) -> str:
+        return f"{use.used_percent:.0f}% in use, limits.{limit} is {getattr(self.limits, limit)}"
 
     def _shortages(self) -> dict[str, str]:
         """Return a message for each resource that is short, describing the most severe limit that it has reached."""
         limits, found = self.limits, {}
         if why := self._memory_short():
             found["memory"] = f"this node is low on memory and rejects requests over TCP: {why}"
-        if self._is_past(limits.disk_writes_percent):
-            share = self._disk_share("disk_writes_percent")
-            found["disk"] = f"this node's disk is full: it rejects writes ({share}); see `freecloud disk`"
-        elif self._is_past(limits.disk_copies_percent):
-            share = self._disk_share("disk_copies_percent")
-            found["disk"] = f"this node's disk is nearly full: it rejects copies from other nodes ({share})"
+        for resource, use in (("disk", self.disk_use()), ("data-disk", self.disk_use().data)):
+            subject = f"this node's {resource.replace('-', ' ')}"
+            if use is not None and _is_past(use, limits.disk_writes_percent):
+                share = self._disk_share(use, "disk_writes_percent")
+                found[resource] = f"{subject} is full: it rejects writes ({share}); see `freecloud disk`"
+            elif use is not None and _is_past(use, limits.disk_copies_percent):
+                share = self._disk_share(use, "disk_copies_percent")
+                found[resource] = f"{subject} is nearly full: it rejects copies from other nodes ({share})"
         ledger_mib = self.disk_use().ledger_bytes // MIB
         if ledger_mib >= limits.cluster_state_mib:
             found["ledger"] = f"the cluster state has reached its size limit: {self._ledger_size('cluster_state_mib')}"

@@ -12,6 +12,7 @@ from mesh.names import NodeId
 from scheduler.runtimes.logs import escape_controls
 
 if TYPE_CHECKING:
+    from daemon.documents.problem import Problem
     from daemon.documents.status import Addresses
     from daemon.documents.system import Ready as ReadyDocument
 
@@ -41,6 +42,15 @@ class Ready:
             return
         with suppress(BrokenPipeError):
             os.write(self._descriptor, json.dumps({"text": text}).encode() + b"\n")
+
+    def stays_waiting(self, text: str, problem: Problem) -> None:
+        """Report a wait that may be long. A waiting CLI ends with the problem, and the daemon keeps running."""
+        say(text)
+        if self._descriptor is not None:
+            with suppress(BrokenPipeError):
+                os.write(self._descriptor, json.dumps({"problem": problem}).encode() + b"\n")
+            os.close(self._descriptor)
+            self._descriptor = None
 
     def tell(self, node_id: NodeId, addresses: Addresses, notices: Sequence[str]) -> None:
         """Report that the node is ready. A waiting CLI gets the first report; those after a restart go to the log."""

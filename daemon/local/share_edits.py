@@ -10,7 +10,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from daemon.config.home import write_atomically
+from daemon.config.data_record import read_record
+from daemon.config.home import Home, write_atomically
 from mesh.errors import DiskError, ExhaustedError, MissingError, RefusedError, UsageError
 from scheduler.manifest.folder_spec import SYSTEM_PATH, is_within
 from scheduler.runtimes.user_ids import is_host_root
@@ -43,7 +44,7 @@ def new_share(home: Path, path: str, *, writable: bool) -> Share:
     if share_of(path, [each for each in read_shares(home) if each.writable]) and real != os.path.normpath(path):
         why = f"it leads to {real}, through a symbolic link in a folder that apps can write to"
         raise RefusedError(f"cannot share {path}", why=why, hint="if you made the link, name its target", code=REFUSED)
-    if why := _danger(os.path.realpath(home), real, writable=writable):
+    if why := _danger(Home(home), real, writable=writable):
         raise RefusedError(what, why=why, hint="share a folder that holds only data", code=REFUSED)
     try:
         mode = Path(real).stat().st_mode
@@ -92,11 +93,14 @@ def _check_text(path: str) -> None:
         raise UsageError(f"invalid path {path[:80]!r}", why=why)
 
 
-def _danger(home: str, path: str, *, writable: bool) -> str:
+def _danger(home: Home, path: str, *, writable: bool) -> str:
     if SYSTEM_PATH.fullmatch(path):
         return "it belongs to the system"
-    if is_within(path, home) or is_within(home, path):
-        return f"the node's keys and data are in {home}"
+    record = read_record(home)
+    copies = (home.root / each.path for each in (record.current, record.target, record.old) if each is not None)
+    for folder in map(os.path.realpath, (home.root, *copies)):
+        if is_within(path, folder) or is_within(folder, path):
+            return f"the node's keys and data are in {folder}"
     if writable and any(is_within(path, each) for each in NEVER_WRITABLE):
         return "it belongs to the system, and can only be shared read-only"
     programs = [os.path.realpath(each) for each in (sys.prefix, sys.base_prefix, str(Path(__file__).parents[2]))]

@@ -206,7 +206,7 @@ class Scratch:
 
     async def _fetch(self, name: str) -> None:
         replay, new = self._replay, trio.Path(self._feed / "new")
-        if self._context.core.headroom.disk_use().free_bytes < SPARE_BYTES:
+        if self._context.core.headroom.data_use().free_bytes < SPARE_BYTES:
             raise _no_space(f"less than {SPARE_BYTES >> 20} MiB are left")
         content = self._store.read_file(replay.base.generation, name)
         if replay.tail and name == replay.tail[0].segment:
@@ -226,7 +226,7 @@ class Scratch:
 def check_space(context: PostgresContext, replay: Replay) -> None:
     """Raise ExhaustedError unless this node's disk has room for a replay."""
     wal_bytes = min(REPLAYED_BYTES_MAX, (replay.last - replay.base.first + 1 + AHEAD) * SEGMENT_BYTES)
-    needed, free = replay.base.data_bytes + wal_bytes + SPARE_BYTES, context.core.headroom.disk_use().free_bytes
+    needed, free = replay.base.data_bytes + wal_bytes + SPARE_BYTES, context.core.headroom.data_use().free_bytes
     if free < needed:
         raise _no_space(f"it needs about {needed >> 20} MiB, and {free >> 20} MiB are free")
 

@@ -136,7 +136,7 @@ class CollationChecks:
     async def _rebuild(self, session: Session, check: _Check, indexes: list[str]) -> IndexState | None:
         """Rebuild each index in a transaction of its own. Describe the first that fails."""
         core, failures = self._context.core, []
-        if core.headroom.is_disk_full():
+        if core.headroom.is_data_disk_full():
             return IndexState(check.name, IndexPhase.FAILED, indexes[0], len(indexes), "the disk is full")
         await _limit_waits(session, check)
         for index in indexes:

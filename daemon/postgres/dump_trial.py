@@ -49,7 +49,7 @@ async def run_trial(node: PostgresNode, primary_port: int, name: str, take: Take
         raise DeadlineError("the PostgreSQL server does not answer", hint=STATUS_HINT)
 
     def free_bytes() -> int:
-        return context.core.headroom.disk_use().free_bytes
+        return context.core.headroom.data_use().free_bytes
 
     async def watch_space() -> None:
         while free_bytes() >= SPARE_BYTES:  # noqa: ASYNC110 - nothing announces a change of the free space

@@ -108,7 +108,7 @@ class MemberDriver:
         self._crashes = 0 if ran_s > STABLE_S else self._crashes
         if self._is_primary() or self._crashes < CRASHES_MAX:
             return
-        if self._context.core.headroom.disk_use().free_bytes > FULL_BYTES:
+        if self._context.core.headroom.data_use().free_bytes > FULL_BYTES:
             self._stale = self._problem
 
     async def _pause(self, server: Server | None, seconds: float) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from math import inf
 
@@ -73,16 +73,17 @@ class PostgresNode:
         core.change_signal.notify()
 
     async def run(self) -> None:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.router.run)
-            nursery.start_soon(lead, self.context)
-            nursery.start_soon(self._keep_tidy)
-            nursery.start_soon(delete_dead_archives, self.context)
-            nursery.start_soon(fail_orphans, self.context)
-            nursery.start_soon(self.watch.run)
-            nursery.start_soon(keep_roles, self.context, self.running)
-            nursery.start_soon(keep_scratch, self.context, self.running)
-            await self._follow_membership()
+        with closing(self._log):  # an open file would keep its disk from being unmounted
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.router.run)
+                nursery.start_soon(lead, self.context)
+                nursery.start_soon(self._keep_tidy)
+                nursery.start_soon(delete_dead_archives, self.context)
+                nursery.start_soon(fail_orphans, self.context)
+                nursery.start_soon(self.watch.run)
+                nursery.start_soon(keep_roles, self.context, self.running)
+                nursery.start_soon(keep_scratch, self.context, self.running)
+                await self._follow_membership()
 
     async def hand_over(self) -> None:
         """Wait for a bounded time until the server works without this node, which is about to stop."""
@@ -118,7 +119,7 @@ class PostgresNode:
             problem=report.problem[:TEXT_CHARACTERS_MAX],
             applied=context.core.ledger.state.applied,
             memory_bytes=context.programs.memory_bytes,
-            is_disk_full=context.core.headroom.is_disk_full(),
+            is_disk_full=context.core.headroom.is_data_disk_full(),
             departure=self._departure or report.departure,
             unfit=self._unfit[1] if self._unfit and report.state is not State.RUNNING else "",
         )

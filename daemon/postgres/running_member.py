@@ -67,7 +67,7 @@ STALE = re.compile(
 
 
 def machine_of(context: PostgresContext, replication: Replication) -> Machine:
-    is_disk_full = context.core.headroom.is_disk_full()
+    is_disk_full = context.core.headroom.is_data_disk_full()
     return Machine(context.programs.memory_bytes, replication.port, is_disk_full, context.patience)
 
 

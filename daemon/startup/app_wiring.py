@@ -152,7 +152,7 @@ class AppServices:
             peers=mesh.peers,
             server=mesh.server,
             secrets=mesh.secrets,
-            check_copy=self._headroom.check_copy,
+            check_copy=self._headroom.check_chunk_copy,
             limits=mesh.config.limits,
             change_signal=mesh.change_signal,
             jobs=self._jobs,
@@ -684,4 +684,5 @@ class AppServices:
             sandbox_report=self._confinement.report,
             registration_notice=mesh.registration_notice,
             stop=mesh.stop,
+            stop_with=mesh.stop_with,
         )

@@ -346,7 +346,7 @@ FEATURES = (
     Feature("API tokens", tokens.OPERATIONS, backup="daemon.backup.rules.tokens"),
     Feature("accounts", accounts.OPERATIONS, secret_kinds={ACCOUNT: Treatment.BEFORE_APPS}),
     Feature("the dashboard", sign_in_api.OPERATIONS),
-    Feature("disk use", disk.OPERATIONS),
+    Feature("disk use", disk.OPERATIONS, warnings={"data move": disk.move_warnings}),
     Feature("events", events.OPERATIONS),
     Feature(
         "the audit log",

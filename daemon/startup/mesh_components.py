@@ -22,6 +22,7 @@ from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from mesh.security.identity import Identity
@@ -58,4 +59,5 @@ class MeshComponents:
     rng: random.Random
     registration_notice: Callable[[], str]
     stop: Callable[[], None]
+    stop_with: Callable[[FreecloudError], None]
     is_ending: Callable[[], bool]

@@ -51,6 +51,7 @@ from daemon.config.home import Home
 from daemon.config.listeners import Listeners, keep_addresses, trio_listener
 from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.config.raft_limits import for_ledger
+from daemon.disk.restarts import DataMoveDue
 from daemon.local.disk_reserve import DiskReserve
 from daemon.local.events import EventLog
 from daemon.local.log import Journal
@@ -151,7 +152,7 @@ class Node:
             if not self._stop.is_set():
                 self._report_ready(serving)
             await self._stop.wait()
-            await serving.shutdown.run(self._shutdown_reason)
+            await serving.shutdown.run(self._shutdown_reason, stops_apps=isinstance(self._failure, DataMoveDue))
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
@@ -441,6 +442,7 @@ class Node:
             rng=self._rng,
             registration_notice=self._registration.notice,
             stop=self._request_stop,
+            stop_with=self._stop_with,
             is_ending=self._stop.is_set,
         )
         serving = AppServices(mesh, self._confinement, self._gate)
@@ -510,7 +512,7 @@ class Node:
                 if timeout_s > 0 and self._serving is not None and not self._stop.is_set():
                     with Isolation("moving apps to other nodes"):
                         await self._serving.move_apps(timeout_s)
-                if self._failure is None or isinstance(self._failure, AddressChanged):
+                if self._failure is None or isinstance(self._failure, AddressChanged | DataMoveDue):
                     self._failure, self._shutdown_reason = None, ShutdownReason.TEMPORARY
                 if not self._stop.is_set():
                     assignments = self._ledger.state.assignments.values()

@@ -25,6 +25,7 @@ from daemon.config.config import Config
 from daemon.config.home import Home, HomeLock
 from daemon.config.listeners import UntrustedListeners, as_advertised, open_guest_listeners, open_listeners
 from daemon.config.ownership import check_owner
+from daemon.disk.boot import run_with_data
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS
 from daemon.local.disk_reserve import DiskReserve
 from daemon.local.ready import Ready, say
@@ -86,12 +87,7 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
             hosted.fill_home(home, config.passphrase)
         else:
             reserve.refill()
-        await run_at_present_address(
-            config,
-            home,
-            ready.add_notice,
-            lambda present: _run_with_restarts(as_advertised(present, home), home, ready),
-        )
+        await run_with_data(home, config.data_dir, ready, lambda: _run_at_address(config, home, ready))
         if home.origin_link.is_symlink():
             from daemon.cluster.origin import renew_origin
 
@@ -105,6 +101,12 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
         await stay_removed(config)
     finally:
         lock.release()
+
+
+async def _run_at_address(config: Config, home: Home, ready: Ready) -> None:
+    await run_at_present_address(
+        config, home, ready.add_notice, lambda present: _run_with_restarts(as_advertised(present, home), home, ready)
+    )
 
 
 async def _run_with_restarts(config: Config, home: Home, ready: Ready) -> None:

@@ -45,7 +45,10 @@ def can_share(path: Path, rung: SandboxLevel, home: Path) -> bool:
     """Check that an app could read this resolved path, and that sharing it exposes no private directory."""
     if not os.access(path, os.R_OK):
         return False
-    if path.is_relative_to(home.resolve()) or any(own.resolve().is_relative_to(path) for own in (home, user_home())):
+    private = (home.resolve(), (home / "apps").resolve().parent)  # the second differs on a data disk
+    if any(map(path.is_relative_to, private)) or any(
+        own.is_relative_to(path) for own in (*private, user_home().resolve())
+    ):
         return False
     if rung is SandboxLevel.UID and not _others_can_reach(path):
         return False

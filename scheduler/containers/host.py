@@ -114,10 +114,7 @@ class ContainerHost:
         """Return the node's ranges of user and group ids, as first id and count, in the order of the inner ids."""
         if os.geteuid() == 0:
             return {"uid": [(self.root_id, ID_COUNT)], "gid": [(self.root_group, ID_COUNT)]}
-        return {
-            "uid": [(self.root_id, 1), *requirements.subordinate_ids("/etc/subuid")],
-            "gid": [(self.root_group, 1), *requirements.subordinate_ids("/etc/subgid")],
-        }
+        return requirements.own_id_maps()
 
     # --- tools ---------------------------------------------------------------------------------------------------
 

@@ -83,6 +83,14 @@ def subordinate_ids(path: str) -> list[tuple[int, int]]:
     return ranges
 
 
+def own_id_maps() -> dict[str, list[tuple[int, int]]]:
+    """Return the ranges of user and group ids that an ordinary user's containers get, that user's own id first."""
+    return {
+        "uid": [(os.geteuid(), 1), *subordinate_ids("/etc/subuid")],
+        "gid": [(os.getegid(), 1), *subordinate_ids("/etc/subgid")],
+    }
+
+
 def root_ranges() -> Sequence[int]:
     """Return the first ids of the ranges that a root daemon may give to containers.
 

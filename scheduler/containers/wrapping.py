@@ -61,7 +61,7 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
     if isinstance(run, ExecRun):
         plan |= {"kind": "exec", "container": str(run.run_folder), "user": run.user, "copies": run.copies}
     else:
-        plan |= {"ids": _ids(run.host), "work": str(launch.work), "run_folder": str(launch.run_folder)}
+        plan |= {"ids": _ids(run.host.id_maps()), "work": str(launch.work), "run_folder": str(launch.run_folder)}
         plan |= {"system": ["/usr", *SYSTEM_FOLDERS], "settings": str(run.host.settings)}
         plan |= {"resolver": etc_files.copy_resolver(launch)}
         if run.image_id:
@@ -77,12 +77,16 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
 
 def as_root_of_containers(host: ContainerHost, command: list[str]) -> list[str]:
     """Return a command that runs `command` in a user namespace with the containers' ids, and confines nothing."""
-    plan = {"kind": "bare", "ids": _ids(host)}
+    return in_user_namespace(host.id_maps(), command)
+
+
+def in_user_namespace(id_maps: dict[str, list[tuple[int, int]]], command: list[str]) -> list[str]:
+    plan = {"kind": "bare", "ids": _ids(id_maps)}
     return [os.path.realpath(sys.executable), "-I", "-S", LAUNCHER, json.dumps(plan), *command]
 
 
-def _ids(host: ContainerHost) -> dict[str, Any]:
-    return {**host.id_maps(), "programs": [find_program(name) for name in ID_PROGRAMS]}
+def _ids(id_maps: dict[str, list[tuple[int, int]]]) -> dict[str, Any]:
+    return {**id_maps, "programs": [find_program(name) for name in ID_PROGRAMS]}
 
 
 def _rlimits(launch: Launch) -> dict[str, tuple[int, int]]:

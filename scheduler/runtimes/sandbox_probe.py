@@ -324,7 +324,7 @@ def _open_the_way(folder: Path) -> list[tuple[Path, int]]:
     Everything else in a home is the daemon's alone by its own mode. Folders above the home are not ours to open.
     """
     closed = []
-    for place in (folder.parent, folder):
+    for place in (folder.parent, folder.resolve().parent, folder):  # the second differs on a data disk
         mode = stat.S_IMODE(place.stat().st_mode)
         if mode & 0o011 != 0o011:
             closed.append((place, mode))

@@ -267,7 +267,7 @@ def inspect_machine(state_directory: Path) -> Machine:
         landlock_abi=confine.landlock_abi(),
         can_filter_tcp=can_filter_tcp(),
         can_copy_descriptors=may_copy_descriptors(of_other_user=os.getuid() == 0),
-        closed_folder=str(closed_ancestor(state_directory) or ""),
+        closed_folder=str(closed_ancestor(state_directory) or closed_ancestor(_data_directory(state_directory)) or ""),
         has_bwrap_profile=b"unpriv_bwrap (enforce)" in read_file("/sys/kernel/security/apparmor/profiles"),
     )
 
@@ -276,10 +276,17 @@ def has_owner_files(state_directory: Path) -> bool:
     """Return False in a container into which nothing is mounted besides its state and the runtime's files. Blocks."""
     if not is_app_container():
         return True
-    state = state_directory.resolve()
+    own = (state_directory.resolve(), _data_directory(state_directory))
     mounted = (Path(os.fsdecode(line.split()[4])) for line in read_file("/proc/self/mountinfo").splitlines())
-    others = (path for path in mounted if not state.is_relative_to(path) and not path.is_relative_to(state))
+    others = (
+        path for path in mounted if not any(each.is_relative_to(path) or path.is_relative_to(each) for each in own)
+    )
     return any(path.parts[1] not in RUNTIME_FOLDERS for path in others)
+
+
+def _data_directory(state_directory: Path) -> Path:
+    """Return the directory that really holds the replicas' folders, which may be on a data disk."""
+    return (state_directory / "apps").resolve().parent
 
 
 def is_app_container() -> bool:

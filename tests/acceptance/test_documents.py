@@ -248,6 +248,7 @@ RUN_ELSEWHERE = (
     "nodes add --ssh",  # test_nodes_add_ssh.py
     "upgrade",  # test_upgrade_command.py
     "nodes replace",  # test_replace.py
+    "disk move",  # it needs a second disk; test_data_disk.py
 )
 """The first words of the commands whose output another test checks."""
 
@@ -261,6 +262,7 @@ ALIASES = {
 }
 
 NEVER_MET = {
+    *("DataDisk", "DiskMoveLine", "DiskMoveCancelled"),  # they need a second disk; test_data_disk.py
     "FilesCopied",
     "AppContainer",
     "AppImage",
@@ -324,6 +326,7 @@ ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders",
 ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement")
 ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/apps/{name}/files", "/v1/imports/check")  # test_project_habits.py
+ASKED_ELSEWHERE += ("/v1/disk/move",)  # test_data_disk.py
 ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow", "/v1/jobs/{id}")
 """The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
 

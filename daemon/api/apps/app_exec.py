@@ -134,7 +134,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         LazyHandler("daemon.api.apps.app_files", "put_files"),
         FilesCopied,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
         query=FILES,
     ),
 )

@@ -107,7 +107,7 @@ OPERATIONS = (
         DeployLine,
         DEPLOY,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "POST",

@@ -35,7 +35,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         _handler("restore_blob"),
         ImageBlob,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
         query=schema((), size_bytes="integer", manifest="boolean"),
     ),
 )

@@ -47,6 +47,6 @@ OPERATIONS = (
         _handler("take_archive"),
         UploadedImages,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
     ),
 )

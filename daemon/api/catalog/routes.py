@@ -60,7 +60,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         CatalogLine,
         INSTALL,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
     Operation("GET", PATH, "read", "Show an installed program", _handler("show_installation"), Installation),
     Operation(
@@ -89,6 +89,6 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         CatalogLine,
         UPDATE,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
 )

@@ -21,7 +21,7 @@ from daemon.documents.disk import DiskPruned, DiskUsage, NodeDisk, UnansweredNod
 from mesh.errors import DeadlineError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.rpc.server import Method
 
-MEASURE_S, PRUNE_S, IMAGES_S = 45.0, 300.0, 10.0
+MEASURE_S, PRUNE_S, IMAGES_S = 70.0, 300.0, 10.0
 NODES_AT_ONCE = 32
 
 
@@ -109,7 +109,7 @@ def _obstacle(services: Services, member: Member) -> UnansweredNode | None:
 
 
 def _document(name: str, measured: Measured) -> NodeDisk:
-    return {
+    document: NodeDisk = {
         "node": name,
         "size_bytes": measured.size_bytes,
         "free_bytes": measured.free_bytes,
@@ -120,6 +120,14 @@ def _document(name: str, measured: Measured) -> NodeDisk:
         "complete": measured.is_complete,
         "warnings": list(measured.warnings),
     }
+    if (data := measured.data_disk) is not None:
+        document["data_disk"] = {
+            "directory": data.directory,
+            "size_bytes": data.size_bytes,
+            "free_bytes": data.free_bytes,
+            "used_bytes": data.used_bytes,
+        }
+    return document
 
 
 def _sweeper(services: Services) -> Sweeper:

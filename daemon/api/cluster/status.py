@@ -21,7 +21,7 @@ from daemon.api.services import Services
 from daemon.base.advice import advice_for_down_node, symptom
 from daemon.base.tasks import failed_check, warnings_of
 from daemon.cluster.level_check import level_notice
-from daemon.cluster.member_status import has_full_disk, home_of, observed, state_of
+from daemon.cluster.member_status import has_full_data_disk, has_full_disk, home_of, observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.cluster.roles import size_warning
 from daemon.deploys.views.apps import app_summary, source_warnings
@@ -231,6 +231,8 @@ def _node_warnings(services: Services) -> list[str]:
             )
         if member.node_id != services.identity.node_id and has_full_disk(seen):
             found.append(f"the disk of {member.name} is full; see `freecloud disk`")
+        if member.node_id != services.identity.node_id and has_full_data_disk(seen):
+            found.append(f"the data disk of {member.name} is full; see `freecloud disk`")
         if member.is_part_time:
             found += _part_time_warnings(services, member)
         elif seen.state == "down":

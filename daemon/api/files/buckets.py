@@ -318,7 +318,14 @@ def _holders(
 OPERATIONS = (
     Operation("GET", "/v1/files", "read", "Show storage status", files_status, FilesStatus),
     Operation(
-        "POST", "/v1/files/rekey", "data", "Re-encrypt objects that use old keys", rekey, Rekeying, REKEY, adds=True
+        "POST",
+        "/v1/files/rekey",
+        "data",
+        "Re-encrypt objects that use old keys",
+        rekey,
+        Rekeying,
+        REKEY,
+        adds_data=True,
     ),
     Operation("GET", "/v1/buckets", "data", "List buckets", list_buckets, Buckets, query=NAMED),
     Operation("PUT", BUCKET, "data", "Create a bucket", make_bucket, BucketChanged, adds=True, query=MAKE),

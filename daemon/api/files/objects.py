@@ -173,7 +173,7 @@ async def remove_object(call: Call) -> ObjectRemoved:
 
 
 OPERATIONS = (
-    Operation("PUT", OBJECT, "data", "Upload an object", put_object, ObjectDocument, ARCHIVE, adds=True),
+    Operation("PUT", OBJECT, "data", "Upload an object", put_object, ObjectDocument, ARCHIVE, adds_data=True),
     Operation("PATCH", OBJECT, "data", "Change an object's user metadata", change_object, ObjectDocument, adds=True),
     Operation(
         "GET",

@@ -35,10 +35,17 @@ OPERATIONS = (
         "DELETE", PLACE, "data", "Abort an incomplete upload", _handler("abort_upload"), UploadAborted, query=NAMED
     ),
     Operation(
-        "POST", PLACE, "data", "Start or continue an upload", _handler("open_upload"), ResumableUpload, OPEN, adds=True
+        "POST",
+        PLACE,
+        "data",
+        "Start or continue an upload",
+        _handler("open_upload"),
+        ResumableUpload,
+        OPEN,
+        adds_data=True,
     ),
     Operation(
-        "PUT", PLACE, "data", "Upload a part", _handler("put_part"), UploadedPart, ARCHIVE, adds=True, query=PART
+        "PUT", PLACE, "data", "Upload a part", _handler("put_part"), UploadedPart, ARCHIVE, adds_data=True, query=PART
     ),
     Operation(
         "POST",

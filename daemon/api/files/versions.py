@@ -67,7 +67,7 @@ OPERATIONS = (
         _transfer("import_version"),
         VersionImported,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST_VERSIONS

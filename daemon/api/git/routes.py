@@ -61,7 +61,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         DeployLine,
         DEPLOY,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "POST",

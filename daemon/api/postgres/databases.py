@@ -128,7 +128,7 @@ OPERATIONS = (
         create,
         PostgresDatabaseCreated,
         CREATE,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "DELETE",

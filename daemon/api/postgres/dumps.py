@@ -80,7 +80,7 @@ OPERATIONS = (
         load,
         PostgresDumpLoaded,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
         query=schema(source="string", replace="boolean", verify="boolean"),
         is_job=True,
     ),

@@ -93,7 +93,7 @@ OPERATIONS = (
         PostgresRestore,
         RESTORE,
         LINES,
-        adds=True,
+        adds_data=True,
         is_job=True,
     ),
     Operation(
@@ -105,7 +105,7 @@ OPERATIONS = (
         PostgresProgress,
         CLONE,
         LINES,
-        adds=True,
+        adds_data=True,
         is_job=True,
     ),
 )

@@ -66,7 +66,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         ProjectLine,
         DEPLOY,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "POST",
@@ -85,7 +85,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         _handler("uploads", "take_upload"),
         FolderUpload,
         ARCHIVE,
-        adds=True,
+        adds_data=True,
     ),
     Operation("GET", PATH, "read", "Show a compose project", _handler("management", "show_project"), Project),
     Operation(

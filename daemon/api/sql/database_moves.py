@@ -27,7 +27,7 @@ OPERATIONS = (
         PostgresMoveLine,
         MOVE,
         LINES,
-        adds=True,
+        adds_data=True,
     ),
     Operation(
         "DELETE", PATH, "admin", "Cancel the move of an app's database", _handler("cancel"), PostgresMoveCancelled

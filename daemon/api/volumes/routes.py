@@ -76,7 +76,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         "Replace a volume's content with a tar archive",
         "import_volume",
         ARCHIVE,
-        adds=True,
+        adds_data=True,
         query=schema((), volume="string", node="string", create="boolean", app_port="integer"),
         is_job=True,
     ),

@@ -96,7 +96,7 @@ async def prepare(node: ImagePreparer, sender: NodeId, request: PrepareImage) ->
 async def _pull_or_build(node: ImagePreparer, sender: NodeId, request: PrepareImage, reports: Reports) -> Image:
     manifest = decode_manifest(request.manifest)
     assert manifest.container is not None
-    node.images.core.headroom.check_addition()
+    node.images.core.headroom.check_data_addition()
     if manifest.container.dockerfile is None:
         from daemon.apps.images.pulling import pull_image
 
@@ -130,7 +130,7 @@ async def serve_archive(node: ImagePreparer, tunnel: Tunnel) -> None:
     await tunnel.send_all(b"")  # accepts the tunnel
     with trio.move_on_after(PREPARE_S):
         try:
-            node.images.core.headroom.check_addition()
+            node.images.core.headroom.check_data_addition()
             async with node.transfers:
                 reply = SUCCESS + IMAGES.encode(ImageProgress(images=tuple(await load_archive(node.images, pieces()))))
         except (FreecloudError, OSError) as error:

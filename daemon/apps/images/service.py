@@ -90,7 +90,7 @@ class ImageService:
     def store(self) -> ImageStore:
         from daemon.apps.images.store import ImageStore
 
-        return ImageStore(self.files, self.core.ledger, self.core.headroom.check_addition)
+        return ImageStore(self.files, self.core.ledger, self.core.headroom.check_data_addition)
 
     @cached_property
     def local(self) -> LocalImages:

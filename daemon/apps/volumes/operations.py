@@ -174,7 +174,7 @@ class Operations:
         await context.contents.make_empty(place, has_owners=has_owners)
         job = await context.contents.job(self._folders, has_owners=has_owners)
         ownership = (before.ownership if before else None) or Ownership(0, 0, 0o755)
-        room_bytes = max(0, context.core.headroom.disk_use().free_bytes - SPARE_BYTES)
+        room_bytes = max(0, context.core.headroom.data_use().free_bytes - SPARE_BYTES)
         # The mirror needs as much again, and can use the space of the archive, which is deleted.
         room_bytes = min(room_bytes, (room_bytes + await context.repositories.upload_size(upload)) // 2)
         async with context.repositories.read_upload(upload) as archive:

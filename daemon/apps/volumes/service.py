@@ -84,7 +84,7 @@ class VolumeService:
     async def _run_node(self) -> None:
         """Wait until this node has work to do for a volume, and then do it."""
         core, wait = self._core, self._core.change_signal.reader()
-        if not core.home.volumes.exists():
+        if not any(core.home.volumes.glob("*")):
             while self._loaded is None and not self._has_work():
                 await wait(inf)
         await self._node.run()

@@ -60,12 +60,12 @@ class Usage:
             await sleep_on_grid()
 
     def _free(self) -> int:
-        return self._context.core.headroom.disk_use().free_bytes
+        return self._context.core.headroom.data_use().free_bytes
 
     def _is_due(self) -> bool:
         """Check whether to walk the folders again. A large volume is walked rarely while the free space is steady."""
         is_steady = abs(self._free() - self._free_bytes) < NOISE_BYTES
-        least_s = 0.0 if self._context.core.headroom.is_disk_full() and not is_steady else MEASURE_EVERY_S
+        least_s = 0.0 if self._context.core.headroom.is_data_disk_full() and not is_steady else MEASURE_EVERY_S
         share = STEADY_SHARE_MAX if is_steady else WALK_SHARE_MAX
         return trio.current_time() - self._walked_at >= max(least_s, self._walk_s / share)
 
@@ -96,7 +96,7 @@ class Usage:
 
     def _block_if_full(self) -> None:
         blocked = self._context.attachments.blocked
-        named = self._context.specs(self._app) if self._context.core.headroom.is_disk_full() else {}
+        named = self._context.specs(self._app) if self._context.core.headroom.is_data_disk_full() else {}
         over = [name for name, used in self._used.items() if name in named and used > named[name].size_bytes]
         if not over:
             blocked.pop(self._app, None)

@@ -5,20 +5,18 @@ The daemon cannot leave the retries to systemd, which does not restart it after 
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 from collections.abc import Callable
 
 import trio
 
+from daemon.cluster.placeholder_api import placeholder_api
 from daemon.config.config import WAIT_VARIABLE, Config
 from daemon.config.home import Home
-from daemon.config.listeners import AddressMissing, trio_listener, unix_listener
+from daemon.config.listeners import AddressMissing
 from daemon.local.ready import say
-from daemon.web.problems import problem
-from mesh.errors import HTTP_STATUS, UnavailableError
-from mesh.http.asgi import Receive, Scope, Send, serve_asgi
+from mesh.errors import UnavailableError
 
 RETRY_S = 1.0
 
@@ -44,23 +42,12 @@ async def wait_for_address(home: Home, cause: AddressMissing, may_exist: Callabl
         code="daemon.no-address",
     )
 
-    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http":
-            await send({"type": "websocket.close"})
-            return
-        headers = [(b"content-type", b"application/problem+json")]
-        await send({"type": "http.response.start", "status": HTTP_STATUS[error.kind], "headers": headers})
-        await send({"type": "http.response.body", "body": json.dumps(problem(error)).encode()})
-
-    with unix_listener(home.socket) as listener:
+    async with placeholder_api(home, lambda: error, can_stop=False):
         say(str(error))
-        async with trio.open_nursery() as nursery:
-            await nursery.start(serve_asgi, answer, [trio_listener(listener)])
-            while True:
-                await trio.sleep(RETRY_S)
-                if await trio.to_thread.run_sync(may_exist):  # it may resolve a name
-                    break
-            nursery.cancel_scope.cancel()
+        while True:
+            await trio.sleep(RETRY_S)
+            if await trio.to_thread.run_sync(may_exist):  # it may resolve a name
+                break
 
 
 def can_bind(host: str) -> bool:

@@ -106,7 +106,7 @@ class UntrustedNode:
         server.register(INTRODUCE, self._take_members)
         self._hosting = Hosting(home, server) if config.hosted else None
         self._chunk_store = LazyChunkStore(home.chunks)
-        self._store = UntrustedStore(self._chunk_store, server, self._headroom.check_copy)
+        self._store = UntrustedStore(self._chunk_store, server, self._headroom.check_chunk_copy)
         self._peers = Peers(
             self.identity,
             self._trust,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -12,8 +11,10 @@ import trio
 
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_publish
+from daemon.config.home import Home
 from daemon.edge.untrusted.orders import OrdersVersion
 from daemon.edge.untrusted.reports import HOLD_S, HOSTS_MAX, REPLICAS_MAX, AwaitReport, Presence, Report
+from daemon.local.headroom import free_bytes_to_report
 from daemon.local.node_usage import CpuUse
 from daemon.version import VERSION
 from gossip.record import ReplicaReport
@@ -110,7 +111,7 @@ class OwnReport:
             program_version=VERSION,
             cpus=capacity.cpus,
             memory_bytes=capacity.memory_bytes,
-            disk_free_bytes=shutil.disk_usage(self._home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
+            disk_free_bytes=free_bytes_to_report(Home(self._home), DISK_STEP_BYTES),
             load_percent=load_to_publish(self._cpu.load_percent(quota), last.load_percent if last else None),
             takes_apps=self._takes_apps,
             sandbox=self._sandbox,

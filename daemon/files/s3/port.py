@@ -59,7 +59,7 @@ class S3Port:
         return partial(self._serve, S3App(context))
 
     async def _check_room(self, size_bytes: int, bucket: str) -> None:
-        self._core.headroom.check_addition()
+        self._core.headroom.check_data_addition()
         await check_room(self._core, self._chunks, self._files, size_bytes, bucket)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

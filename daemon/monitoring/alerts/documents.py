@@ -29,7 +29,7 @@ _STATES: dict[int, Literal["sent", "dropped"]] = {
 
 _WARNINGS = {
     (findings.NODE_DOWN, None): r"{} (is down|did not wake);",
-    (findings.DISK_FULL, None): r"the disk of {} is full;",
+    (findings.DISK_FULL, None): r"the (data )?disk of {} is full;",
     (findings.NO_QUORUM, ""): r"no quorum:(?!.*this node's address)|this node cannot reach any other voter",
     (findings.ONE_COPY, ""): r"writes have one copy",
     (findings.NEWER_DATA, None): r"the main node was rolled back, and {} has stopped",
@@ -106,7 +106,7 @@ def _alerted_warnings(alerts: Sequence[Alert], warnings: Sequence[str], node_nam
     for alert in alerts:
         code, subject = alert["code"], alert["subject"]
         if (code, subject) == (findings.DISK_FULL, node_name):
-            patterns.append("this node's disk is full")
+            patterns.append("this node's (data )?disk is full")
         elif code.startswith("postgres-"):
             patterns.append(re.escape(alert["summary"]))
         elif pattern := _WARNINGS.get((code, subject)) or _WARNINGS.get((code, None)):

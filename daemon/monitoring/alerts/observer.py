@@ -10,6 +10,7 @@ import trio
 
 from consensus.ledger.records import Member
 from daemon.apps.volumes.warnings import current_view
+from daemon.base.advice import DATA_DISK_FULL
 from daemon.base.clock import wall_ms
 from daemon.cluster.allowances import shortages
 from daemon.cluster.core import NodeCore
@@ -103,6 +104,7 @@ class Observer:
         core = self._core
         holds = {
             DISK_FULL: core.headroom.is_disk_full() or core.ledger.is_full,
+            DATA_DISK_FULL: core.headroom.disk_use().data is not None and core.headroom.is_data_disk_full(),
             rules.LOST_FILES: self._sources.replica_audit.lost > 0,
             MISSING_COPIES: self._sources.repair_backlog.missing_copies() > 0,
         }

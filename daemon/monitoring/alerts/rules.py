@@ -9,7 +9,7 @@ from consensus.layout.table import COPIES
 from consensus.ledger.features.runs import RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
-from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum
+from daemon.base.advice import DATA_DISK_FULL, advice_for_down_node, advice_for_lost_quorum
 from daemon.documents.apps import Replica
 from daemon.monitoring.alerts.findings import (
     APP_FAILING,
@@ -94,6 +94,9 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
         seen.add(Finding(DISK_FULL, name, WARNING, f"the disk of node {name} is full, so its copy falls behind", hint))
     elif DISK_FULL in node.conditions:
         seen.add(Finding(DISK_FULL, name, CRITICAL, f"the disk of node {name} is full, so it rejects writes", hint))
+    elif DATA_DISK_FULL in node.conditions:
+        summary = f"the data disk of node {name} is full, so it rejects files, deploys and new databases"
+        seen.add(Finding(DISK_FULL, name, WARNING if member.is_part_time else CRITICAL, summary, hint))
     elif not member.trusted and not node.is_hosted and node.record.disk_free_bytes == 0:
         seen.add(Finding(DISK_FULL, name, WARNING, f"the disk of untrusted node {name} is nearly full", hint))
 

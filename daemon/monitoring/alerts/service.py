@@ -55,4 +55,4 @@ def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
         or sources.backup_problem()
     ):
         return True
-    return core.headroom.is_disk_full() or core.ledger.is_full
+    return core.headroom.is_disk_full() or core.headroom.is_data_disk_full() or core.ledger.is_full

@@ -135,9 +135,11 @@ class Collector:
             yield from zip(("node_memory_used", "node_memory_total"), memory, strict=True)
         yield "missing_copies", self._debts.missing_copies()
         with suppress(OSError):
-            disk = os.statvfs(self._home.root)
-            yield "node_disk_used", (disk.f_blocks - disk.f_bfree) * disk.f_frsize
-            yield "node_disk_total", (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize
+            for name, folder in (("node_disk", self._home.root), ("node_data_disk", self._home.data_directory())):
+                if folder is not None:
+                    disk = os.statvfs(folder)
+                    yield f"{name}_used", (disk.f_blocks - disk.f_bfree) * disk.f_frsize
+                    yield f"{name}_total", (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize
             yield "daemon_memory", memory_in_use()
             if (stored_bytes := self._chunks.stored_bytes()) is not None:
                 yield "file_stored", stored_bytes

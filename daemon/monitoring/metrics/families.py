@@ -30,6 +30,8 @@ FAMILIES: dict[str, tuple[str, int, str]] = {
     "node_memory_total": ("node_memory_total_bytes", NODE, "Memory of the machine, or its quota."),
     "node_disk_used": ("node_disk_used_bytes", NODE, "Space in use on the disk of the state directory."),
     "node_disk_total": ("node_disk_total_bytes", NODE, "Size of the disk of the state directory."),
+    "node_data_disk_used": ("node_data_disk_used_bytes", NODE, "Space in use on the data disk."),
+    "node_data_disk_total": ("node_data_disk_total_bytes", NODE, "Size of the data disk."),
     "daemon_memory": ("daemon_memory_bytes", NODE, "Resident memory of the daemon."),
     "app_cpu": ("app_cpu_seconds_total", REPLICA, "CPU time of a replica."),
     "app_memory": ("app_memory_bytes", REPLICA, "Anonymous and shared memory of a replica."),

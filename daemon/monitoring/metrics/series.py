@@ -19,6 +19,8 @@ FIELDS: dict[MetricName, tuple[str, ...]] = {
     "node_memory_total_bytes": ("node_memory_total",),
     "node_disk_used_bytes": ("node_disk_used",),
     "node_disk_total_bytes": ("node_disk_total",),
+    "node_data_disk_used_bytes": ("node_data_disk_used",),
+    "node_data_disk_total_bytes": ("node_data_disk_total",),
     "daemon_memory_bytes": ("daemon_memory",),
     "app_cpu_percent": ("app_cpu",),
     "app_memory_bytes": ("app_memory",),

@@ -13,6 +13,8 @@ const NAMES: Record<Series["name"], string> = {
   node_memory_total_bytes: "Total",
   node_disk_used_bytes: "Used",
   node_disk_total_bytes: "Total",
+  node_data_disk_used_bytes: "Data disk used",
+  node_data_disk_total_bytes: "Data disk total",
   daemon_memory_bytes: "Daemon",
   app_cpu_percent: "CPU",
   app_memory_bytes: "Memory",

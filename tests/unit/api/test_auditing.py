@@ -39,7 +39,7 @@ class Node:
             identity=SimpleNamespace(node_id="n1", derive_key=lambda purpose: bytes(32)),
             ledger=SimpleNamespace(leader="n1", state=state),
             refusals=Refusals(lambda kind, text: None),
-            headroom=SimpleNamespace(check_addition=lambda: None),
+            headroom=SimpleNamespace(check_addition=lambda: None, check_data_addition=lambda: None),
             jobs=Jobs(),
         )
         self.log = AuditLog(services, SimpleNamespace(add_log_line=lambda *line: None), RpcServer())
@@ -97,8 +97,8 @@ async def test_only_a_real_dry_run_is_left_out(tmp_path):
 
 
 def test_no_change_hides_behind_get_or_a_stale_exemption():
-    assert not [each.path for each in OPERATIONS if each.method == "GET" and (each.body or each.adds)]
-    assert {action_of(each) for each in OPERATIONS if not each.adds} >= UNCHANGING
+    assert not [each.path for each in OPERATIONS if each.method == "GET" and (each.body or each.adds or each.adds_data)]
+    assert {action_of(each) for each in OPERATIONS if not (each.adds or each.adds_data)} >= UNCHANGING
 
 
 @pytest.mark.real_time

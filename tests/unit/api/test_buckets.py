@@ -88,7 +88,7 @@ async def api(folder: Path) -> AsyncIterator[Client]:
         ledger=ledger,
         leaders_clock=SimpleNamespace(now_ms=some_time),
         refusals=Refusals(lambda kind, text: None),
-        headroom=SimpleNamespace(check_addition=lambda: None),
+        headroom=SimpleNamespace(check_addition=lambda: None, check_data_addition=lambda: None),
         files=files,
         keys=keys,
         versions=Versions(files),

@@ -185,3 +185,14 @@ def test_an_owner_sets_limits_and_is_told_what_is_none() -> None:
     for table in ({"memory": 1}, {"memory_mib": "1"}, {"memory_mib": 0}, {"disk_writes_percent": 101}, 7):
         with pytest.raises(UsageError, match="limit"):
             limits_of(table)
+
+
+@pytest.mark.parametrize("full", ["disk", "data disk"])
+async def test_each_disk_refuses_only_what_would_be_stored_on_it(full: str) -> None:
+    own, data = (96.0, 10.0) if full == "disk" else (10.0, 96.0)
+    headroom = Machine(disk=DiskUse(own, GIB, MIB, DiskUse(data, 2 * GIB, 0))).headroom()
+    assert f"its {full} is full: 96%" in str(refuses(headroom.check_data_addition))
+    assert bool(refuses(headroom.check_addition)) == bool(refuses(headroom.check_copy)) == (full == "disk")
+    assert bool(refuses(headroom.check_chunk_copy)) == headroom.is_data_disk_full() == (full == "data disk")
+    assert [text.partition(":")[0] for text in headroom.warnings()] == [f"this node's {full} is full"]
+    assert headroom.data_use().free_bytes == 2 * GIB

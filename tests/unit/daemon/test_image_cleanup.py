@@ -158,7 +158,7 @@ def service_of(mesh, events):
         change_signal=ChangeSignal(),
         leaders_clock=SimpleNamespace(now_ms=mesh.now_ms),
         events=SimpleNamespace(add=lambda kind, text: events.append(kind)),
-        headroom=SimpleNamespace(check_addition=lambda: None, is_disk_full=lambda: False),
+        headroom=SimpleNamespace(check_data_addition=lambda: None, is_disk_full=lambda: False),
     )
     return ImageService(core, None, mesh.files, None, SimpleNamespace(register=lambda method, handler: None))
 

@@ -57,7 +57,7 @@ def home(old_home: Home, request: pytest.FixtureRequest, monkeypatch: pytest.Mon
         monkeypatch.setattr(origin, "_reserve", lambda descriptor: False)
     shell(old_home, "cp -a home before-upgrade")
     assert not starts_as_a_copy(old_home)
-    if origin._identity(old_home.place) is None:
+    if origin.file_identity(old_home.place) is None:
         missing_in_kernel("this file system has neither birth times nor file handles")
     return old_home
 

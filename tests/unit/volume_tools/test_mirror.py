@@ -54,8 +54,8 @@ class Volume:
 def volume(monkeypatch):
     """A volume whose files settle after `age`, and not after two seconds."""
     monkeypatch.setattr(settling, "RECENT_NS", 11_000_000)
-    with tempfile.TemporaryDirectory(dir=None if settling._tracks_mmap(tempfile.gettempdir()) else "/var/tmp") as root:
-        if not settling._tracks_mmap(root):
+    with tempfile.TemporaryDirectory(dir=None if settling.tracks_mmap(tempfile.gettempdir()) else "/var/tmp") as root:
+        if not settling.tracks_mmap(root):
             missing_in_kernel("the temporary directory is on a file system whose files never settle")
         yield Volume(Path(root))
 

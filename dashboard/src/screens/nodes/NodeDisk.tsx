@@ -73,13 +73,18 @@ async function prune(node: string): Promise<string> {
   return [`Deleted ${formatBytes(pruned.freed_bytes + result.image_bytes)}`, ...problems(result)].join("; ");
 }
 
+function free(disk: { free_bytes: number; size_bytes: number }): string {
+  return `${formatBytes(disk.free_bytes)} of ${formatBytes(disk.size_bytes)} free`;
+}
+
 function summary(usage: DiskUsage, node: Measured): string {
   const some = node.prunable_bytes + usage.prunable_image_bytes;
   const most = node.prunable_all_bytes + usage.prunable_all_image_bytes;
-  const used = `${node.complete ? "" : "Over "}${formatBytes(node.used_bytes)} in the state directory`;
-  const free = `${formatBytes(node.free_bytes)} of ${formatBytes(node.size_bytes)} free`;
+  const data = node.data_disk;
+  const used = `${node.complete ? "" : "Over "}${formatBytes(node.used_bytes - (data?.used_bytes ?? 0))} in the state directory`;
+  const second = data ? ` ${formatBytes(data.used_bytes)} in ${data.directory}; ${free(data)}.` : "";
   const more = most > some ? `, or ${formatBytes(most)} with freecloud disk prune --all` : "";
-  return `${used}; ${free}. A prune would free ${some ? formatBytes(some) : "nothing"}${more}.`;
+  return `${used}; ${free(node)}.${second} A prune would free ${some ? formatBytes(some) : "nothing"}${more}.`;
 }
 
 function problems({ nodes, unanswered, warnings }: DiskUsage | DiskPruned): string[] {

@@ -230,7 +230,7 @@ function Charts({ name: node }: { name: string }) {
         />
         <MetricChart
           title="Disk"
-          query={{ name: ["node_disk_used_bytes", "file_stored_bytes"], node }}
+          query={{ name: ["node_disk_used_bytes", "node_data_disk_used_bytes", "file_stored_bytes"], node }}
           range={range}
           unit="bytes"
         />

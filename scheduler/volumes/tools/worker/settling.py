@@ -37,7 +37,7 @@ def settle(root: str, changed: Mapping[str, Entry], scanned_ns: int) -> set[str]
     """Flush the changed files of a scan that began at `scanned_ns`, and return the paths that are now settled."""
     old = {path for path, entry in changed.items() if entry.ctime_ns < scanned_ns - RECENT_NS}
     files = {path for path in old if changed[path].is_file}
-    if not _tracks_mmap(root):
+    if not tracks_mmap(root):
         return old - files
     if len(files) > FLUSHED_SINGLY_MAX:
         sync_file_system(root)
@@ -63,7 +63,7 @@ def sync_file_system(folder: str) -> None:
         os.close(descriptor)
 
 
-def _tracks_mmap(folder: str) -> bool:
+def tracks_mmap(folder: str) -> bool:
     status = (ctypes.c_ulong * 32)()  # `struct statfs` begins with the type
     return not ctypes.CDLL(None).statfs(os.fsencode(folder), status) and status[0] & 0xFFFFFFFF in TRACKS_MMAP
 

@@ -85,7 +85,7 @@ class Node(TypedDict):
     takes_apps: bool | None  # Whether it accepts apps
     cpus: float | None  # Number of CPUs of its machine
     memory_bytes: int | None  # Memory of its machine
-    disk_free_bytes: int | None  # Free space on the disk of its state directory
+    disk_free_bytes: int | None  # Free space on its data disk, or else on the disk of its state directory
     load_percent: int | None  # Five-minute CPU load, in coarse steps
     draining: bool  # Whether it is being drained, even while its state is down or left
     out: bool  # Whether it was down long enough for its replicas to be moved

@@ -1,0 +1,60 @@
+"""Finds and stops the supervisor processes of a node's apps, which outlive its daemon. It blocks."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from daemon.config.home import Home
+
+APPS_STOP_S = 75.0
+"""Whatever the grace period, a shim kills its app at most 70 seconds after its daemon has stopped."""
+
+SHIM = "/scheduler/runtimes/shim.py"
+POLL_S = 0.05
+
+
+def shims_of(home: Home) -> list[int]:
+    """Return the pids of the shims whose run directory is in this state directory."""
+    found = []
+    for entry in Path("/proc").glob("[0-9]*"):
+        words = process_words(int(entry.name), "cmdline")
+        is_shim = len(words) == 5 and words[3].endswith(SHIM)
+        with suppress(OSError):  # it has ended
+            if is_shim and entry.stat().st_uid == os.getuid() and _is_in(Path(words[4]), home):
+                found.append(int(entry.name))
+    return found
+
+
+def _is_in(folder: Path, home: Home) -> bool:
+    """Check whether a path leads through the state directory, which the daemon may have known by another name."""
+    return folder.is_relative_to(home.root) or home.root.resolve() in map(Path.resolve, folder.parents)
+
+
+def stop_shims(home: Home, meanwhile: Callable[[], None] = lambda: None) -> bool:
+    """Send SIGTERM to the apps of a stopped node, and return whether they all ended."""
+    for pid in shims_of(home):
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+    meanwhile()
+    return wait_until(lambda: not shims_of(home), APPS_STOP_S)
+
+
+def wait_until(is_done: Callable[[], bool], seconds: float) -> bool:
+    deadline = time.monotonic() + seconds
+    while not is_done():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_S)
+    return True
+
+
+def process_words(pid: int, name: str) -> list[str]:
+    try:
+        return os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes()).split("\0")[:-1]
+    except OSError:  # it has ended, or belongs to another user
+        return []

@@ -48,7 +48,7 @@ def _choose(health: Health, to: NodeId | None) -> Member:
         return server.primary
     if target is not None and health.pair is not None and target.node == health.pair.second:
         why = "in a mesh of two, the primary stays on the main node"
-        hint = f"move both with `freecloud nodes set {health.name(target)} --main`"
+        hint = f"move both with `freecloud nodes main {health.name(target)}`"
         raise RefusedError(WHAT, why=why, hint=hint, code="postgres.no-standby")
     if target is None and to is not None and server.standby is not None:
         choices = " or ".join(map(health.name, server.chain[1:]))

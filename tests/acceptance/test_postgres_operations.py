@@ -116,9 +116,10 @@ def test_the_server_follows_a_mesh_from_one_node_to_three_and_back(folder):
         assert "the server has no standby" in refused(first, "db", "postgres", "switchover")
         second = mesh.add()
         wait_for_copies(mesh, 2)
-        assert "writes wait while either is down" in printed(first, "status")["guarantee"]
+        assert "n1 goes on alone if n2 fails" in printed(first, "status")["guarantee"]
         assert "it has the only standby" in refused(first, "nodes", "remove", "n2")
-        assert printed(first, "switchover")["text"] == "the primary is now on n2"
+        succeed(first, "nodes", "main", "n2")
+        wait_until("the primary follows", lambda: wait_for_copies(mesh, 2) == [second, first])
         writer.check(first)
         third = mesh.add()
         mesh.settle()
@@ -133,7 +134,7 @@ def test_the_server_follows_a_mesh_from_one_node_to_three_and_back(folder):
         assert wait_for_copies(mesh, 3) == [first, third, second]
 
         assert "without n1, PostgreSQL cannot fail over" in succeed(second, "nodes", "drain", "n1", "--wait").err
-        assert wait_for_copies(mesh, 2) == [third, second]
+        wait_until("the primary is on the main node", lambda: wait_for_copies(mesh, 2) == [second, third], COPIES_S)
         assert "without n3, PostgreSQL has a single copy" in succeed(second, "nodes", "drain", "n3", "--wait").err
         writer.check(second)
         for node, voters in ((first, ["n2", "n3"]), (third, ["n2"])):
@@ -236,6 +237,7 @@ def test_a_new_copy_succeeds_although_its_first_checkpoint_invalidates_its_slot(
 def test_a_recovery_continues_from_the_best_copy_and_keeps_the_others(folder):
     with postgres_cluster(with_quick_alerts(folder), 2) as mesh, writing(mesh) as writer:
         primary, standby = wait_for_copies(mesh, 2)
+        succeed(primary, "nodes", "main", "--wait-for-both")
         writer.check(primary)
         early = set(writer.acknowledged)
         with frozen(standby):

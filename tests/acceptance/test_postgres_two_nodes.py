@@ -134,7 +134,7 @@ def copies_of(node):
 def test_commits_go_on_while_the_second_node_is_cut_off_and_while_each_node_restarts():
     with scratch() as folder, two_nodes(folder) as (mesh, main, second, rows):
         copies = copies_of(main), copies_of(second)
-        assert "--main" in main.run("db", "postgres", "switchover").err
+        assert "nodes main n2" in main.run("db", "postgres", "switchover").err
         with rows.written_during("the second is cut off", main) as client:
             mesh.cut([main], [second])
             status = wait_until_alone(main)

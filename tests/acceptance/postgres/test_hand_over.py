@@ -240,6 +240,7 @@ def test_a_copy_passes_over_a_damaged_primary_which_is_then_replaced(mesh):
 def test_the_primary_of_two_nodes_answers_without_a_quorum():
     with scratch() as folder, postgres_cluster(folder, 2) as pair:
         primary, standby = wait_for_copies(pair, 2)
+        assert primary.run("nodes", "main", "--wait-for-both").status == 0
         with connect(primary) as session:
             standby.kill_daemon()
             wait_until("the quorum is lost", lambda: not primary.status()["quorum"]["has_quorum"])

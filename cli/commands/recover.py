@@ -32,6 +32,11 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     parser.add_argument(
         "--replace", action="store_true", help="then replace the lost always-on nodes without asking again"
     )
+    parser.add_argument(
+        "--accept-loss",
+        action="store_true",
+        help="take over from the other of two nodes even without its SQL database or object index",
+    )
     verbose(parser)
     common(parser, run, "freecloud recover")
 
@@ -39,6 +44,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 def run(options: argparse.Namespace) -> int:
     client = client_of(options)
     plan: RecoveryPlan = client.get("/v1/recover")
+    if "takeover_from" in plan:
+        return _take_over(options, client, plan)
     raft = ["epoch", "term", "index"] if options.verbose else []
     rows = []
     for peer in plan["survivors"]:
@@ -54,8 +61,7 @@ def run(options: argparse.Namespace) -> int:
     mesh_id = plan["mesh_id"]
     if mesh_id is None:
         raise RefusedError("this node has no cluster state yet", hint="run the command on another surviving node")
-    if (options.yes or _ask(mesh_id)) != mesh_id:
-        raise RefusedError("nothing was changed", why="the confirmation does not match the mesh ID")
+    _confirm(options, mesh_id, "continue without the lost nodes")
     wanted = {"mesh_id": mesh_id, "epoch": plan["next_epoch"], "groups": plan["groups"]}
     result: Recovered
     try:
@@ -70,6 +76,33 @@ def run(options: argparse.Namespace) -> int:
         if options.replace or not options.json:
             _offer_replacement(options, client, plan, result)
     finally:  # the mesh has been recovered, even if a replacement fails
+        if options.json:
+            output.result(result)
+    return 0
+
+
+def _take_over(options: argparse.Namespace, client: Client, recovery: RecoveryPlan) -> int:
+    """Take over from the other of two always-on nodes. It stays a member, unless `--replace` is given."""
+    from cli.commands import takeover
+    from cli.commands.node_replacement import name_the_command
+
+    plan = takeover.show_plan(client, accepts_loss=options.accept_loss, is_json=options.json)
+    _confirm(options, plan["mesh_id"], f"take over from {plan['node']}")
+    last = takeover.carry_out(client, plan, accepts_loss=options.accept_loss)
+    status: Status = client.get("/v1/status")
+    leader = status["quorum"]["leader"] or status["node"]["name"]
+    epoch = status["mesh"]["epoch"] or recovery["next_epoch"]
+    result: Recovered = {"epoch": epoch, "leader": leader, "text": last["text"], "takeover": last}
+    for problem in last["problems"]:
+        output.warn(problem)
+    if not options.json:
+        output.line(last["text"])
+    try:
+        if options.replace:
+            _offer_replacement(options, client, recovery, result)
+        else:
+            name_the_command(plan["node"])
+    finally:
         if options.json:
             output.result(result)
     return 0
@@ -133,10 +166,15 @@ def _wait_for_survivors(client: Client, names: set[str]) -> set[str]:
     return missing
 
 
-def _ask(mesh_id: str) -> str:
+def _confirm(options: argparse.Namespace, mesh_id: str, action: str) -> None:
+    if (options.yes or _ask(mesh_id, action)) != mesh_id:
+        raise RefusedError("nothing was changed", why="the confirmation does not match the mesh ID")
+
+
+def _ask(mesh_id: str, action: str) -> str:
     if not sys.stdin.isatty():
         hint = "run it in a terminal, or pass --yes MESH-ID (see `freecloud status --json`)"
         raise RefusedError("recovery needs confirmation", hint=hint)
-    sys.stderr.write(f"To continue without the lost nodes, type the mesh ID ({mesh_id}): ")
+    sys.stderr.write(f"To {action}, type the mesh ID ({mesh_id}): ")
     sys.stderr.flush()
     return sys.stdin.readline().strip()

@@ -94,6 +94,6 @@ def no_quorum(quorum: str, reason: str) -> NoQuorumError:
     """Build the no-quorum error, which names the unreachable voters."""
     hint = (
         "nothing was changed; running apps are not affected; if a node has a new address, run "
-        "`freecloud nodes reach NAME HOST:PORT`"
+        "`freecloud nodes reach NAME HOST:PORT`; if the silent nodes have failed, run `freecloud recover`"
     )
     return NoQuorumError(f"no quorum: {quorum}", why=reason, hint=hint)

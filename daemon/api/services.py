@@ -19,6 +19,7 @@ from daemon.backup.secret_kinds import Treatment
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import VoterHandover
 from daemon.cluster.own_record import OwnRecord
+from daemon.cluster.sync_times import SyncTimes
 from daemon.deploys.components import AppComponents
 from daemon.deploys.service import DeployService
 from daemon.documents.nodes import NodeLeaving
@@ -65,6 +66,7 @@ class Services(AppComponents):
     own_record: OwnRecord
     groups: Groups
     group_recovery: GroupRecovery
+    sync_times: SyncTimes
     voter_handover: VoterHandover
     keeper: Keeper
     bundle_exchange: BundleExchange

@@ -48,16 +48,22 @@ def advice_for_down_node(name: str, *, is_hosted: bool, home: str = "") -> str:
     return f"{start}; if it is running, see `freecloud nodes why {name}`; if it will not return, run `{gone}`"
 
 
-def advice_for_lost_quorum(missing: str, *, is_moved: bool = False, is_part_time: bool = False) -> str:
+def advice_for_lost_quorum(
+    missing: str, *, is_moved: bool = False, is_part_time: bool = False, is_one_of_two: bool = False
+) -> str:
     """Say how to regain a quorum.
 
     Args:
         missing: The voters that this node cannot reach, in words.
         is_moved: This node's address has changed.
         is_part_time: This node is part-time, and so is more likely to be away than the others are to be down.
+        is_one_of_two: This node is one of two always-on nodes, and can take over from the other.
     """
     reach = "`freecloud nodes reach NAME HOST:PORT`"
     if is_moved:
         return f"this node's address has changed; if the others' have too, run {reach} with a new address"
     first = f"check this machine's network, or start {missing}" if is_part_time else f"start {missing}"
-    return f"{first}; if an address has changed, run {reach}; only if the loss is permanent, run `freecloud recover`"
+    last = "only if the loss is permanent, run `freecloud recover`"
+    if is_one_of_two:
+        last = "if it has failed, run `freecloud recover` here to take over from it"
+    return f"{first}; if an address has changed, run {reach}; {last}"

@@ -255,7 +255,7 @@ def move_aside(home: Home, stamp: str) -> str:
     The log moves first, so after a crash midway the next boot has a new log id and cannot vote.
     """
     folder = home.lost_and_found / stamp
-    folder.mkdir(mode=0o700, parents=True)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     sync_folder(home.lost_and_found)
     for part in RaftStatePath:
         path = home.root / part.value

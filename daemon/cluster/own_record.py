@@ -115,6 +115,7 @@ class OwnRecord:
         self._memory: MemoryGauge | None = None
         self._pressures: tuple[ReplicaPressure, ...] = ()
         self._conditions: tuple[str, ...] = ()
+        self._lasting: tuple[str, ...] = ()
         self._battery = (BATTERY,) if has_battery() else ()
         self.too_large = 0
         """The number of times that the gossip record was too large to publish."""
@@ -140,6 +141,10 @@ class OwnRecord:
         if short != self._conditions:
             self._conditions = short
             self.changed()
+
+    def set_lasting_conditions(self, conditions: Sequence[str]) -> None:
+        """Publish conditions that open no alert, besides the others."""
+        self._lasting = tuple(conditions)
 
     async def run(self) -> None:
         """Rebuild the gossip record after `changed` and every ten seconds, and publish it if it differs."""
@@ -216,7 +221,7 @@ class OwnRecord:
             programs=self._programs,
             api_url=api_origin(self._config, self._addresses),
             pressures=self._pressures,
-            conditions=(*self._battery, *self._conditions),
+            conditions=(*self._battery, *self._conditions, *self._lasting),
             why_no_services=self._why_no_services,
             shares=self.shares.offered,
             expose=exposure_of(self._config),

@@ -32,6 +32,8 @@ HOME/
   sql/               the SQL socket for the local owner, under the name that PostgreSQL clients expect
   ports.json         the ports in use, kept across restarts
   shares.json        the folders of this machine that apps may mount
+  synced.json        in a mesh of two, when this node last had all of the other's writes
+  takeover.json      exists while a takeover from the other node is unfinished
   lost+found/        quarantined state, which is never deleted
   data-disk.json     where the data directory is, and how far a move has got; see `daemon.config.data_record`
 
@@ -112,6 +114,14 @@ class Home:
     @property
     def drained(self) -> Path:
         return self.root / "drained"
+
+    @property
+    def synced(self) -> Path:
+        return self.root / "synced.json"
+
+    @property
+    def takeover(self) -> Path:
+        return self.root / "takeover.json"
 
     @property
     def log(self) -> Path:

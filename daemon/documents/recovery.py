@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.nodes import Invite
 
@@ -28,6 +28,39 @@ class RecoveryPlan(TypedDict):
     groups: list[int]  # Index groups without a quorum; only those listed in the recovery request are recovered
     survivors: list[Survivor]  # Reachable nodes, most recent log first
     text: str  # Description of the plan
+    takeover_from: NotRequired[str]  # In a mesh of two, the node whose work `GET /v1/takeover` plans to take over
+
+
+class TakeoverData(TypedDict):
+    """One kind of data in a takeover."""
+
+    kind: Literal["state", "files", "postgres", "volume"]  # `state` is the cluster state with the SQL tables
+    name: str  # For a volume, APP/NAME; otherwise empty
+    in_sync_at: str | None  # Writes after this time may be lost (ISO 8601, UTC); null if no such time is known
+    taken_over: bool  # False if it stays unavailable, because this node has no complete copy or cannot run it
+    text: str  # What happens to it
+
+
+class TakeoverPlan(TypedDict):
+    """A preview of a takeover from the other of two always-on nodes."""
+
+    mesh_id: str  # Mesh id, required to confirm the takeover
+    id: str  # Id of this plan, which the takeover must repeat
+    node: str  # Name of the node that does not answer
+    resumed: bool  # True if an earlier takeover was interrupted; `data` then has only what is left
+    data: list[TakeoverData]  # The kinds of data
+    unfetched: list[str]  # State files that this node was still fetching; unless empty, `accept_loss` is required
+    warnings: list[str]  # The apps that would stay down, and what else stops with that node
+
+
+class Takeover(TypedDict):
+    """One line of progress of a takeover. A line is repeated every 10 seconds until the next one."""
+
+    node: str  # Name of the node whose work is taken over
+    text: str  # The current step; in the last line, the result
+    done: bool  # True in the last line
+    completed: list[str]  # The steps that are complete
+    problems: list[str]  # What does not work yet, and what to do about it
 
 
 class ReplacementPlan(TypedDict):
@@ -62,4 +95,5 @@ class Recovered(TypedDict):
     epoch: int  # Epoch after the recovery
     leader: str  # Name of the node whose Raft log the mesh continues from
     text: str  # Description of the result
+    takeover: NotRequired[Takeover]  # Only from `recover` in a mesh of two: the last line of the takeover
     replaced: NotRequired[list[Replacement]]  # Only from `recover --replace`: the result for each lost node

@@ -40,6 +40,9 @@ INITDB = (
 CONTROL_STATE, SHUT_DOWN = struct.Struct("=16xi"), 1
 """The field `state` of pg_control, and DB_SHUTDOWNED. Source: PostgreSQL 18, `pg_control.h`."""
 
+CONTROL_BACKUP_START = struct.Struct("=152xQ")
+"""The field `backupStartPoint`, which is 0 once a copy has replayed enough WAL to be consistent."""
+
 
 class DataDirectory:
     """The directories of one member. Its data directory is built under another name, so it is complete or absent."""
@@ -62,12 +65,19 @@ class DataDirectory:
 
     def is_shut_down(self) -> bool:
         """Check whether a primary was stopped cleanly, so that its WAL ends with a checkpoint. Blocks."""
+        return self._control_field(CONTROL_STATE) == SHUT_DOWN
+
+    def awaits_wal(self) -> bool:
+        """Check whether a copy or a rewind has yet to become consistent, and so cannot be promoted. Blocks."""
+        return file_checks.exists(self.data / "backup_label") or bool(self._control_field(CONTROL_BACKUP_START))
+
+    def _control_field(self, layout: struct.Struct) -> int | None:
         descriptor = os.open(self.data / "global" / "pg_control", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         try:
-            head = os.read(descriptor, CONTROL_STATE.size)
+            head = os.read(descriptor, layout.size)
         finally:
             os.close(descriptor)
-        return len(head) == CONTROL_STATE.size and CONTROL_STATE.unpack(head) == (SHUT_DOWN,)
+        return layout.unpack(head)[0] if len(head) == layout.size else None
 
     def wal_end(self) -> WalEnd:
         """Return where the WAL in the files ends. Blocks."""

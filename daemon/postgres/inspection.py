@@ -35,8 +35,14 @@ async def inspect_here(context: PostgresContext, request: Inspect) -> Inspection
     def read() -> Inspection:
         records = read_tail(programs.root / LOG_NAME, request.lines, LOG_BYTES_MAX)[0] if request.lines > 0 else []
         log = "".join(each.text + "\n" * (not each.continued) for each in records).encode()[-LOG_BYTES_MAX:]
-        found = tuple(id_ for id_ in ids if DataDirectory(programs, id_).exists())
+        found = tuple(id_ for id_ in ids if is_complete(id_))
         return Inspection(str(programs.root), found, log, tuple((id_, *wal_end(id_)) for id_ in found))
+
+    def is_complete(copy_id: str) -> bool:
+        directory = DataDirectory(programs, copy_id)
+        with suppress(OSError):  # a damaged copy is listed, and `wal_end` ranks it last
+            return directory.exists() and not directory.awaits_wal()
+        return directory.exists()
 
     def wal_end(copy_id: str) -> tuple[int, int]:
         try:

@@ -11,6 +11,7 @@ from consensus.ledger.features.postgres_records import ChangeChain, Server, Step
 from consensus.ledger.features.postgres_replication import CHAIN_MAX
 from consensus.ledger.leadership import Term, while_leading
 from daemon.base.clock import deadline_in
+from daemon.cluster.takeover_mark import active_mark
 from daemon.postgres.context import PostgresContext
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
@@ -90,6 +91,8 @@ class _Leader:
             nursery.cancel_scope.cancel()
 
     async def _take(self, server: Server, change: ChangeChain) -> None:
+        if self._awaits_takeover(server):
+            return
         try:
             await take_step(self._context, change)
         except FreecloudError as error:
@@ -98,6 +101,10 @@ class _Leader:
             if self._problem != str(error):
                 self._context.core.events.add("postgres.failed", f"cannot change PostgreSQL's members: {error}")
             self._problem = str(error)
+
+    def _awaits_takeover(self, server: Server) -> bool:
+        mark = active_mark(self._context.core.home, self._context.core.ledger.state)
+        return mark is not None and mark.holds(server)
 
     def _poll_every_s(self, server: Server, now: float) -> float:
         if not server.is_held:

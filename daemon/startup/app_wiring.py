@@ -41,6 +41,7 @@ from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.member_status import stale_routes_problem
 from daemon.cluster.own_record import OwnRecord
 from daemon.cluster.shutdown import Shutdown
+from daemon.cluster.sync_times import SyncTimes
 from daemon.config.config import is_loopback, split_address
 from daemon.config.exposure import setting_notices
 from daemon.config.listeners import trio_listener
@@ -653,6 +654,7 @@ class AppServices:
             own_record=self._own,
             groups=mesh.groups,
             group_recovery=mesh.group_recovery,
+            sync_times=SyncTimes(self._core, mesh.groups),
             voter_handover=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.change_signal),
             keeper=self._keeper,
             bundle_exchange=self._exchange,

@@ -46,6 +46,7 @@ from daemon.api.cluster import (
     status,
     stop_check,
     system,
+    takeover,
     upgrade,
     wake,
 )
@@ -372,6 +373,15 @@ FEATURES = (
         backup="daemon.backup.rules.telemetry",
     ),
     Feature("stopping and recovery", (*system.OPERATIONS, *stop_check.OPERATIONS, *recovery.OPERATIONS)),
+    Feature(
+        "takeovers",
+        takeover.OPERATIONS,
+        tasks={
+            "sync times": lambda s: s.sync_times.run,
+            "set-aside changes": lambda s: partial(takeover.publish_set_aside, s),
+        },
+        warnings={"takeovers": takeover.status_warnings},
+    ),
     Feature(
         "backups",
         backup.OPERATIONS,

@@ -6,6 +6,8 @@ import os
 import time
 from typing import TYPE_CHECKING
 
+import trio
+
 from consensus.groups import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.base.clock import wall_ms
@@ -21,6 +23,7 @@ from daemon.cluster.fencing import (
 from daemon.cluster.joining import check_home, with_matching_passphrase
 from daemon.cluster.membership import has_trusted_peers, untrusted_mesh_file
 from daemon.cluster.quarantine import RAFT_STATE_DAMAGED, quarantine
+from daemon.cluster.set_aside import SUFFIX, is_one_of_two, keep_content
 from daemon.config.config import Config
 from daemon.config.home import Home, HomeLock
 from daemon.config.listeners import UntrustedListeners, as_advertised, open_guest_listeners, open_listeners
@@ -127,7 +130,11 @@ async def _run_with_restarts(config: Config, home: Home, ready: Ready) -> None:
         except ResyncRequired as error:
             if resync_notice and not error.is_abandoned:
                 break
-            moved = move_aside(home, f"{wall_ms()}.{number}")
+            stamp = f"{wall_ms()}.{number}"
+            if error.is_abandoned and not resync_notice and is_one_of_two(home):
+                stamp += SUFFIX
+                await trio.to_thread.run_sync(keep_content, home, stamp)
+            moved = move_aside(home, stamp)
             notice = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
             say(notice)
             resync_notice = (

@@ -36,8 +36,8 @@ from storage.chunks.plain_chunks import PlainChunks
 PACKED_BYTES_MAX = 128 * 1024
 """The largest ciphertext that is packed into a segment. A larger chunk has its own file."""
 
-PACKED = "packed"
-"""The folder of the segments, beside the folders of the chunk files."""
+INDEX, PACKED = "index", "packed"
+"""The folders of the index and of the segments, beside the folders of the chunk files."""
 
 CLOSE_S = 3.0
 """The time that `close` spends syncing chunks that are not durable yet, so that the daemon stops promptly."""
@@ -104,7 +104,7 @@ class ChunkStore:
         from storage.chunks.lmdb_index import LmdbIndex
 
         folders = RealFolders(folder)
-        index = LmdbIndex(folder / "index")
+        index = LmdbIndex(folder / INDEX)
         try:
             return cls(folders, index, reserve_bytes=reserve_bytes)
         except FreecloudError:

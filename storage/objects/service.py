@@ -116,11 +116,18 @@ class Files:
         self._uploads = uploads
         self.read_bytes = self.written_bytes = 0  # of objects, for this node's clients since its start
         self._opens_system_buckets = False
+        self._is_local = False
 
     def with_system_buckets(self) -> Files:
         """Return a view that also reaches system buckets. Never pass it a bucket name that a client chose."""
         view = copy(self)
         view._opens_system_buckets = True
+        return view
+
+    def as_stored_here(self) -> Files:
+        """Return a view that takes this node's index for current. A takeover plans with it, before it has a quorum."""
+        view = copy(self)
+        view._is_local = True
         return view
 
     def _check_open(self, bucket_name: str) -> None:
@@ -134,6 +141,8 @@ class Files:
 
     async def refresh(self, bucket_name: str, *, allow_stale: bool = False) -> float:
         """Bring this node's copy of a bucket and its keys up to date; see `Indexes.refresh`."""
+        if self._is_local:
+            return 0.0
         age_s = await self.indexes.refresh(bucket_name, allow_stale=allow_stale)
         if (bucket := self._if_known(bucket_name)) is not None and not self.keyring.has_all(bucket):
             await self.indexes.refresh_ledger()

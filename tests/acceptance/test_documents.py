@@ -291,6 +291,9 @@ NEVER_MET = {
     "RedirectLoop",
     "SharedNetwork",
     "Survival",
+    "Takeover",
+    "TakeoverData",
+    "TakeoverPlan",
     "UnansweredNode",
     "Upgrade",
     "UploadedImage",
@@ -323,7 +326,7 @@ OF_CATALOG = {name for name, kind in vars(catalog).items() if is_typeddict(kind)
 """test_catalog.py checks these documents and commands."""
 
 ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders", "/v1/removed-apps")
-ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement")
+ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement", "/v1/takeover")
 ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/apps/{name}/files", "/v1/imports/check")  # test_project_habits.py
 ASKED_ELSEWHERE += ("/v1/disk/move",)  # test_data_disk.py

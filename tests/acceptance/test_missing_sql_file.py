@@ -59,16 +59,18 @@ def test_it_fetches_them_though_nothing_can_be_committed_without_it(folder: Path
 
 
 @pytest.mark.nightly
-def test_recover_says_before_and_after_that_they_are_given_up(folder: Path) -> None:
+def test_recover_gives_them_up_only_when_told_to(folder: Path) -> None:
     with cluster(folder) as mesh:
         other, victim = voters(mesh)
         lose_tables(victim)
         other.destroy()
         assert victim.up().status == 0
-        asking = victim.run("recover")
-        assert "has not fetched all data" in asking.out and "COMMITTED DATA WOULD BE LOST" in asking.err
-        done = victim.run("recover", "--yes", victim.status()["mesh"]["id"])
-        assert "COMMITTED DATA WAS LOST" in done.out, done
+        assert "COMMITTED DATA WOULD BE LOST" in victim.client.get("/v1/recover")["text"]
+        recover = "recover", "--yes", victim.status()["mesh"]["id"]
+        refused = victim.run(*recover)
+        assert refused.status == 4 and "has not finished fetching the SQL database" in refused.err, refused
+        assert "still fetching the SQL database, and has no copy of it" in refused.out, refused
+        assert victim.run(*recover, "--accept-loss").status == 0
         ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")
 
 
@@ -80,7 +82,7 @@ def test_who_returns_with_them_sets_them_aside_and_gets_those_of_the_survivor(fo
         other.kill_daemon()
         (mesh.folder / "sitecustomize.py").write_text("")  # no more snapshots: each start comes by the gap
         assert victim.up().status == 0
-        assert victim.run("recover", "--yes", victim.status()["mesh"]["id"]).status == 0
+        assert victim.run("recover", "--yes", victim.status()["mesh"]["id"], "--accept-loss").status == 0
         ask(victim, "CREATE TABLE t AS SELECT 'anew' AS word")
         victim.kill_daemon()
         assert victim.up().status == 0

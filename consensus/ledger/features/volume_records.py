@@ -285,6 +285,16 @@ class RemoveVolumes:
     names: tuple[str, ...]
 
 
+@VOLUMES.message("volumes.drop-snapshots", level=31)
+@dataclass(frozen=True, slots=True)
+class DropSnapshots:
+    """Forgets snapshots whose data was lost with a node. A volume that had one of them gets the one before it."""
+
+    app: str
+    epoch: int
+    numbers: tuple[int, ...]
+
+
 @VOLUMES.message("volumes.discard")
 @dataclass(frozen=True, slots=True)
 class DiscardLeftovers:
@@ -324,6 +334,7 @@ VolumeChange = (
     | AdvanceOperation
     | AbortOperation
     | RemoveVolumes
+    | DropSnapshots
     | DiscardLeftovers
     | Tidied
 )

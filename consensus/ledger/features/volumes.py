@@ -7,7 +7,7 @@ them. A node deletes a folder only when this state lists it as a leftover that i
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
@@ -20,6 +20,7 @@ from consensus.ledger.features.volume_records import (
     AppVolumes,
     BeginOperation,
     DiscardLeftovers,
+    DropSnapshots,
     KeepPort,
     Leftover,
     OperationKind,
@@ -111,6 +112,8 @@ class VolumesState:
                 return self._abort(change, context)
             case RemoveVolumes():
                 return self._remove(change, context)
+            case DropSnapshots():
+                return self._drop_snapshots(change)
             case DiscardLeftovers():
                 return self._discard(change)
             case Tidied():
@@ -280,6 +283,15 @@ class VolumesState:
         self._put(replace(record, epoch=record.epoch + 1, volumes=volumes, snapshots=kept, problem=""))
         return done()
 
+    def _drop_snapshots(self, change: DropSnapshots) -> Result:
+        record = self._apps.get(change.app)
+        if record is None or record.epoch != change.epoch:
+            return conflict(f"the volumes of {change.app} were changed meanwhile", "their epoch differs")
+        if refusal := _refuse_busy(record):
+            return refusal
+        self._apps[record.app] = without_snapshots(record, change.numbers)
+        return done()
+
     def _discard(self, change: DiscardLeftovers) -> Result:
         self.leftovers = tuple(
             replace(each, is_kept=False)
@@ -359,6 +371,17 @@ def _with_snapshot(record: AppVolumes, change: RecordSnapshot, at_ms: int) -> tu
         if each.name in names
     ]
     return _with_volumes(record, saved), last.number
+
+
+def without_snapshots(record: AppVolumes, numbers: Collection[int]) -> AppVolumes:
+    """Remove snapshots. A volume whose content was saved in one of them gets the latest one before it, or none."""
+    kept = tuple(each for each in record.snapshots if each.number not in numbers)
+    volumes = []
+    for volume in record.volumes:
+        if volume.snapshot in numbers:
+            earlier = (each.number for each in kept if each.number < volume.snapshot and each.part(volume.name))
+            volumes.append(replace(volume, snapshot=max(earlier, default=0), saved_ms=0))
+    return _with_volumes(replace(record, snapshots=kept), volumes)
 
 
 def _read(payload: bytes) -> VolumesSnapshot:

@@ -10,6 +10,7 @@ from daemon.api.services import Services
 from daemon.base.advice import Symptom, advice_for_down_node, advice_for_lost_quorum, advice_to_start
 from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import home_of, observed
+from daemon.cluster.sync_times import other_of_two
 from daemon.documents.alerts import Alert
 from daemon.documents.status import Outage, Status
 from daemon.monitoring.alerts.causes import reporting_node
@@ -38,6 +39,7 @@ def quorum_advice(services: Services, missing: Collection[str]) -> str:
         ", ".join(sorted(missing)) or "the other nodes",
         is_moved=has_own_address_changed(services),
         is_part_time=me is not None and me.is_part_time,
+        is_one_of_two=other_of_two(services.ledger.state, services.identity.node_id) is not None,
     )
 
 

@@ -16,9 +16,13 @@ from consensus.groups.recovery import GroupPosition
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
+from daemon.api.cluster.takeover import new_mark, node_to_take_over
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Recovery, Services, node_hooks
 from daemon.base.clock import deadline_in
+from daemon.cluster.level_check import is_below_minimum
+from daemon.cluster.sync_times import other_of_two
+from daemon.cluster.takeover_mark import TakeoverMark, write_mark
 from daemon.documents.recovery import Recovered, RecoveryPlan
 from daemon.documents.recovery import Survivor as SurvivorDocument
 from daemon.web.validation import schema
@@ -42,6 +46,9 @@ async def preview_recovery(call: Call) -> RecoveryPlan:
     survivors, lost = await _find_survivors(services)
     plan = plan_document(services, survivors)
     plan["groups"] = sorted(map(_slot_of, lost))
+    other = node_to_take_over(services, [each.node_id for each in survivors], has_leader=not plan["leaderless"])
+    if other is not None and not is_below_minimum(services.ledger.state):
+        plan["takeover_from"] = other.name
     if lost and not plan["leaderless"]:
         what = f"index {_groups(lost)} {'has' if len(lost) == 1 else 'have'} no quorum"
         then = (
@@ -220,31 +227,54 @@ def _describe_lost_logs(services: Services, survivors: tuple[Survivor, ...]) -> 
     )
 
 
-async def recover(call: Call) -> Recovered:
-    services = call.services
-    wanted = await json_of(call, RECOVER)
+def check_mesh_id(services: Services, mesh_id: str) -> None:
     mesh = services.ledger.state.mesh
-    if mesh is None or wanted["mesh_id"] != mesh.mesh_id:
+    if mesh is None or mesh_id != mesh.mesh_id:
         raise RefusedError(
             "the given id is not this mesh's id", hint="see `freecloud status --json`", code="recover.mesh"
         )
+
+
+async def recover(call: Call) -> Recovered:
+    services, wanted = call.services, await json_of(call, RECOVER)
+    check_mesh_id(services, wanted["mesh_id"])
+    result, recovery = await recover_quorum(services, wanted["epoch"], wanted.get("groups"))
+    if recovery is not None:
+        for hooks in node_hooks(services):
+            if hooks.after_recovery is not None and (outcome := await hooks.after_recovery(services, recovery)):
+                result["text"] += f". {outcome}"
+    return result
+
+
+async def recover_quorum(
+    services: Services, number: int, slots: Collection[int] | None, mark: TakeoverMark | None = None
+) -> tuple[Recovered, Recovery | None]:
+    """Open epoch `number` of the cluster state, and recover the index groups in `slots`, or all that need it.
+
+    The second result is None if the cluster state has a leader, so that only index groups were recovered.
+
+    Args:
+        mark: That of the takeover which this recovery begins.
+    """
     deadline = deadline_in(RECOVER_S)
     survivors, lost = await _find_survivors(services)
-    named = SLOTS if wanted.get("groups") is None else wanted["groups"]
-    shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
+    named = SLOTS if slots is None else slots
+    shown = named if number == epoch_number(survivors[0].epoch) + 1 else ()
     lost = {number: positions for number, positions in lost.items() if _slot_of(number) in shown}
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
     missing_data = _describe_missing_data(services, survivors, lost)
     loss = f". COMMITTED DATA WAS LOST: {missing_data}" if missing_data else ""
     needs_promotion = _are_part_time(services, survivors)
     ledger_source = survivors[0].node_id if leader is None else None
+    if (mark := mark or _mark_for_postgres(services, survivors)) is not None and leader is None:
+        await trio.to_thread.run_sync(write_mark, services.home, mark)
     for positions in lost.values():  # first, because a copied node rejoins the groups as soon as its boot is registered
         await services.group_recovery.recover(positions, ledger_source=ledger_source, deadline=deadline)
     if lost and leader is not None:
         await services.group_recovery.finish(lost, deadline=deadline)
         text = f"recovered index {_groups(lost)}; the cluster state is unchanged{loss}"
-        return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
-    best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
+        return {"epoch": epoch_number(survivors[0].epoch), "leader": _name(services, leader), "text": text}, None
+    best = await services.ledger.recover(number, deadline=deadline)
     await services.group_recovery.finish(lost, deadline=deadline)
     nodes = {survivor.node_id for survivor in survivors}
     shards, unfinished = await services.shards.finish_recovery(nodes, deadline=deadline_in(SHARDS_S))
@@ -253,14 +283,20 @@ async def recover(call: Call) -> Recovered:
     if unfinished:
         loss += f". Note that {unfinished}"
     opened = services.ledger.state.mesh
-    epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
+    epoch = epoch_number(opened.epoch) if opened is not None else number
     role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""
     text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{role}{loss}"
     recovery = Recovery(nodes, best, were_part_time=needs_promotion)
-    for hooks in node_hooks(services):
-        if hooks.after_recovery is not None and (outcome := await hooks.after_recovery(services, recovery)):
-            text += f". {outcome}"
-    return {"epoch": epoch, "leader": _name(services, best), "text": text}
+    return {"epoch": epoch, "leader": _name(services, best), "text": text}, recovery
+
+
+def _mark_for_postgres(services: Services, survivors: tuple[Survivor, ...]) -> TakeoverMark | None:
+    """Leave a takeover unfinished if one of two nodes is lost with a copy of PostgreSQL, so that the copy is kept."""
+    other = other_of_two(services.ledger.state, services.identity.node_id)
+    if other is None or any(each.node_id == other.node_id for each in survivors):
+        return None
+    mark = new_mark(services, other)
+    return mark if mark.postgres_member else None
 
 
 def _name(services: Services, node_id: NodeId | None) -> str:

@@ -79,7 +79,7 @@ async def _lost_member(services: Services, name: str) -> Member:
     try:
         await services.ledger.read_barrier(deadline=change_deadline(services))
     except (NoQuorumError, DeadlineError) as error:
-        hint = "start the other nodes; or if they will not return, run `freecloud recover`, which offers this plan"
+        hint = "start the other nodes; or if they will not return, run `freecloud recover` first"
         raise NoQuorumError(what, why="the mesh has no quorum", hint=hint) from error
     member = find_member(services, name)
     if member.replaced_by:

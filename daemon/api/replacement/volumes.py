@@ -22,6 +22,7 @@ from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.steps.volume_progress import Progress
 from mesh.errors import FailedError, RefusedError
+from mesh.names import NodeId
 from scheduler.planning.model import ClusterView
 
 
@@ -32,7 +33,8 @@ def add_volumes(services: Services, plan: Plan) -> None:
             _add_app(services, plan, view, record)
         elif record.operation is not None and record.operation.target == node:
             what = f"cancel the {record.operation.kind.value} of the volumes of {app} to {plan.member.name}"
-            plan.before_removal.append(Step(what, partial(_cancel, services, plan, app)))
+            why = f"{plan.member.name} is being replaced"
+            plan.before_removal.append(Step(what, partial(cancel_operation, services, app, why)))
     kept = [each for each in services.ledger.state.volumes.leftovers if each.awaits_user and each.node == node]
     # A recovery sets aside the folders that it leaves. Those are covered by the loss that was accepted with it.
     for app in sorted({each.app for each in kept}):
@@ -49,7 +51,7 @@ def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolum
             loss = f"writes to the volume {app}/{volume.name} after its last snapshot, of {when(saved_ms)} ({age} ago)"
         plan.lose(f"volumes:{app}", loss)
     try:
-        begin = _under_way(view, record) or _planned(view, record)
+        begin = plan_operation(view, record)
     except RefusedError as error:
         plan.afterwards.append(_left_for_successor(app, error))
         return
@@ -66,7 +68,10 @@ def _under_way(view: ClusterView, record: AppVolumes) -> BeginOperation | None:
     return BeginOperation(record.app, record.epoch, operation) if is_independent else None
 
 
-def _planned(view: ClusterView, record: AppVolumes) -> BeginOperation:
+def plan_operation(view: ClusterView, record: AppVolumes) -> BeginOperation:
+    """Return the operation that takes volumes off their lost node. Raises RefusedError if no node can take them."""
+    if (begun := _under_way(view, record)) is not None:
+        return begun
     idle = replace(view, volumes={**view.volumes, record.app: replace(record, operation=None)})
     return plan_recovery(idle, record.app, None, force=True)
 
@@ -76,43 +81,55 @@ def _left_for_successor(app: str, error: RefusedError) -> str:
     return f"{app} stays down for now, because no other node can take its volumes ({error.why}); {then}"
 
 
-async def _propose(services: Services, change: VolumeChange) -> None:
+async def propose_change(services: Services, change: VolumeChange) -> None:
     deadline = change_deadline(services)
     committed = await services.ledger.propose(for_volumes(change), deadline=deadline)
     await services.ledger.wait_index(committed.index, deadline=deadline)
 
 
-async def _cancel(services: Services, plan: Plan, app: str) -> str:
+async def cancel_operation(services: Services, app: str, why: str) -> str:
     record = services.ledger.state.volumes.apps.get(app)
     if record is None or record.operation is None:
         return ""
-    await _propose(services, AbortOperation(app, record.operation.id, f"{plan.member.name} is being replaced"))
+    await propose_change(services, AbortOperation(app, record.operation.id, why))
     return f"cancelled the {record.operation.kind.value} of the volumes of {app}"
 
 
-async def _recover(services: Services, plan: Plan, app: str) -> str:
-    """Recover an app's volumes, or follow the recovery that a failover or an interrupted replacement has begun."""
-    view, member = current_view(services), plan.member
-    if (record := view.volumes.get(app)) is None or record.node != member.node_id:
+async def recover_volumes(services: Services, app: str, lost: NodeId) -> str:
+    """Recover an app's volumes, or follow the recovery that a failover or an interrupted command has begun.
+
+    The app is not waited for, because it may need PostgreSQL, which may need a later step.
+
+    Raises:
+        RefusedError: No node can take them.
+        FailedError: The recovery has failed.
+    """
+    view = current_view(services)
+    if (record := view.volumes.get(app)) is None or record.node != lost:
         return ""
-    if (begin := _under_way(view, record)) is None:
-        try:
-            begin = _planned(view, record)
-        except RefusedError as error:  # the volumes before these have taken the room
-            plan.afterwards.append(_left_for_successor(app, error))
-            return ""
-        await _cancel(services, plan, app)
-        await _propose(services, begin)
+    begin = plan_operation(view, record)
+    if begin.operation != record.operation:
+        await cancel_operation(services, app, f"{view.name_of(lost)} is lost")
+        await propose_change(services, begin)
     operation = begin.operation
-    try:  # the app is not waited for, because it may need PostgreSQL, which may need the removal
-        await Progress(services, app, operation.kind.value, operation.names, operation.target).until_done(begin)
-    except FailedError as error:
-        if plan.is_removed:
-            plan.afterwards.append(f"{error.what}: {error.why}; see `freecloud volumes list {app}`")
-            return ""
-        error.hint = (
-            f"{member.name} was not removed; solve that and repeat the command, or to go on without these volumes, "
-            f"first run `freecloud nodes remove {member.name} --force {member.node_id}`"
-        )
-        raise
+    await Progress(services, app, operation.kind.value, operation.names, operation.target).until_done(begin)
     return f"recovered the volumes of {app} on {view.name_of(operation.target)}"
+
+
+async def _recover(services: Services, plan: Plan, app: str) -> str:
+    member = plan.member
+    try:
+        return await recover_volumes(services, app, member.node_id)
+    except RefusedError as error:
+        if error.stable_code != "volume.no-node":
+            raise
+        plan.afterwards.append(_left_for_successor(app, error))  # the volumes before these have taken the room
+    except FailedError as error:
+        if not plan.is_removed:
+            error.hint = (
+                f"{member.name} was not removed; solve that and repeat the command, or to go on without these volumes, "
+                f"first run `freecloud nodes remove {member.name} --force {member.node_id}`"
+            )
+            raise
+        plan.afterwards.append(f"{error.what}: {error.why}; see `freecloud volumes list {app}`")
+    return ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.volume_records import Leftover, Reason, Tidied
+from consensus.ledger.features.volume_records import AppVolumes, Leftover, Reason, Tidied
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.programs import Programs
@@ -22,7 +22,7 @@ from daemon.apps.volumes.process_files import ProcessFiles
 from daemon.apps.volumes.repositories import Repositories
 from daemon.cluster.core import NodeCore
 from mesh.backoff import Backoff
-from mesh.errors import FailedError, FreecloudError, MissingError, UnavailableError
+from mesh.errors import ConflictError, FailedError, FreecloudError, MissingError, UnavailableError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.runner import Runner
@@ -98,6 +98,22 @@ class VolumeNode:
             return await self._drivers[app].snapshots.take(reason)
         except OSError as error:
             raise FailedError(f"cannot take a snapshot of {app}", why=str(error)) from error
+
+    async def repair_repository(self, record: AppVolumes, unreadable: Collection[str]) -> None:
+        """Delete the objects whose chunks were lost with the volumes' node, which must not be running."""
+        context, folders = self.context, self.context.attachments.folders(record.app)
+
+        async def check_write() -> None:
+            now = await context.latest_record(record.app)
+            if now is None or now.epoch != record.epoch:
+                raise ConflictError(f"the volumes of {record.app} were replaced meanwhile", hint="try again")
+
+        async with context.attachments.jobs[record.app]:
+            await context.repositories.delete_objects(record.repository, unreadable)
+            await trio.to_thread.run_sync(folders.prepare)
+            job = await context.contents.job(folders, has_owners=record.has_owners)
+            async with context.repositories.serve(record.repository, check_write=check_write) as repository:
+                await context.tools.repair(job, repository)
 
     async def set_aside(self, kept: KeptFolder) -> None:
         async with self._setting_aside:

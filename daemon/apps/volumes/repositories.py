@@ -54,6 +54,11 @@ class Repositories:
                 for path, _ in page:
                     await repository.delete(path)
 
+    async def delete_objects(self, repository_id: str, paths: Collection[str]) -> None:
+        repository = self._repository(repository_id)
+        for path in paths:
+            await repository.delete(path)
+
     async def put_upload(self, chunks: AsyncIterable[bytes], *, for_containers: bool = False) -> str:
         """Store an archive of unknown length, and return its random id."""
         upload_id = (FOR_CONTAINERS if for_containers else "") + secrets.token_hex(16)

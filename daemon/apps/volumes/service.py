@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from math import inf
 from pathlib import Path
@@ -121,6 +121,9 @@ class VolumeService:
 
     async def set_aside(self, kept: KeptFolder) -> None:
         await self._node.set_aside(kept)
+
+    async def repair_repository(self, record: AppVolumes, unreadable: Collection[str]) -> None:
+        await self._node.repair_repository(record, unreadable)
 
     async def fence(self, app: str) -> None:
         await self._node.context.attachments.fence(app)

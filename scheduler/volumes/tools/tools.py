@@ -217,6 +217,15 @@ class VolumeTools:
         async with self._workers.start(job, task) as worker:
             await worker.expect("result")
 
+    async def repair(self, job: Job, repository: Repository) -> None:
+        """Make the index agree with the pack files, so that no later snapshot refers to data that is gone."""
+        if not repository.exists:
+            return
+        restic = await self._programs("restic")
+        task = Task("cannot repair the snapshots' index", {"task": "repair"}, repository=repository, restic=restic)
+        async with self._workers.start(job, task) as worker:
+            await worker.expect("result")
+
     def _prepare(self, job: Job, source: Source) -> dict[str, Any]:
         """Ready a source's state for the worker, and describe the source to it. Blocks."""
         source.folder.lstat()

@@ -39,6 +39,8 @@ def _perform(request: dict[str, Any]) -> Any:
         restore(restic, request["snapshot"], request["into"], request["base"], request["ownership"])
     elif task == "prune":
         _prune(restic, set(request["keep"]))
+    elif task == "repair":
+        restic.lines("repair", "index")
     elif task == "choose":
         from scheduler.volumes.tools.worker import versions
 

@@ -99,7 +99,7 @@ class Restic:
         self, *arguments: str, cwd: str | None = None, is_harmless: Callable[[str], object] = lambda message: False
     ) -> Outcome:
         """Run a command. It takes a lock only if restic insists, because the node orders the jobs of an app."""
-        lock = () if arguments[0] in ("forget", "prune") else ("--no-lock",)
+        lock = () if arguments[0] in ("forget", "prune", "repair") else ("--no-lock",)
         quiet = () if arguments[0] == "diff" else ("--quiet",)  # a quiet diff lists no files
         command = [self._path, *OPTIONS, *lock, *quiet, *arguments]
         with tempfile.TemporaryFile() as output:

@@ -138,6 +138,11 @@ class Observer:
 
     def _take(self, answer: PullAnswer, *, observing: bool) -> bool:
         core = self._core
+        if answer.use_snapshot and self._was_alone_before(answer.epoch):
+            core.events.append(
+                Fenced(f"it was the only voter before the recovery to epoch {epoch_number(answer.epoch)}")
+            )
+            return False
         has_entries = answer.commit > core.machine.applied and bool(answer.entries or answer.use_snapshot)
         heard_s_ago = answer.heard_ms_ago / 1000 if answer.heard_ms_ago < NEVER_MS else inf
         if not observing:
@@ -156,6 +161,16 @@ class Observer:
         elif not answer.use_snapshot:
             self.puller.schedule_next(core.now)
         return False
+
+    def _was_alone_before(self, epoch: int) -> bool:
+        """Check whether this node may have the only copy of entries that the recovery to `epoch` gave up.
+
+        A snapshot would replace them unseen, because the peer's log no longer reaches back far enough to compare.
+        """
+        log = self._core.log
+        has_missed = epoch > log.epoch and log.reserved_epoch < epoch_number(epoch)
+        is_only_voter = log.mirror.latest_configuration.all_voters() == (self._core.me,) and log.hard_state.term > 0
+        return has_missed and is_only_voter
 
     def _copy(self, answer: PullAnswer) -> None:
         """Append the pulled entries that the log lacks, overwriting a conflicting uncommitted tail.

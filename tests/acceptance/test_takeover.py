@@ -71,7 +71,7 @@ def write(node: Daemon, number: int) -> None:
             return bool(session.execute("INSERT INTO orders VALUES (%s) ON CONFLICT DO NOTHING", [number]))
         return False
 
-    insert = f"INSERT INTO visits VALUES ({number}) ON CONFLICT DO NOTHING"
+    insert = f"INSERT INTO visits VALUES ({number}) ON CONFLICT DO NOTHING"  # noqa: S608
     wait_until("SQL takes writes", lambda: ok(node, "db", "query", insert))
     wait_until("files take writes", lambda: put(node, BUCKET, str(number), photo(number)) is None)
     wait_until("PostgreSQL takes writes", commits)

@@ -33,7 +33,7 @@ CHECK_S = 3.0
 CHECK_EVERY_S, METERED_CHECK_EVERY_S = 5.0, 300.0
 
 SAVE_EVERY_S = 600.0
-"""The times are also saved when a check fails and when the node stops, so only a crash of both nodes loses any."""
+"""On an idle mesh. The times are also saved after any SQL or file write, when a check fails, and at a stop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class SyncTimes:
                 while (other := other_of_two(core.ledger.state, core.identity.node_id)) is None:
                     await wait(inf)
                 has_answered = other.node_id in core.peers.linked() and await self._check(other.node_id)
-                if not has_answered or trio.current_time() >= self._saved_at + SAVE_EVERY_S:
+                if not has_answered or self._is_save_due():
                     await self._save()
                 is_metered = not core.ledger.state.hosted.keys().isdisjoint((other.node_id, core.identity.node_id))
                 await trio.sleep(METERED_CHECK_EVERY_S if is_metered else CHECK_EVERY_S)
@@ -131,6 +131,11 @@ class SyncTimes:
         if hosted is None or not hosted.state.is_complete or hosted.group.epoch != position.epoch:
             return False
         return hosted.state.applied >= position.index
+
+    def _is_save_due(self) -> bool:
+        now, saved = self.synced, self._saved
+        has_changed = (now.applied, now.postgres_member) != (saved.applied, saved.postgres_member)
+        return has_changed or trio.current_time() >= self._saved_at + SAVE_EVERY_S
 
     async def _save(self) -> None:
         if (synced := self.synced) == self._saved:

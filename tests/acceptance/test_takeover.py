@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 import re
 import shutil
@@ -97,9 +98,15 @@ def check(node: Daemon, numbers: list[int], notes: list[int]) -> None:
 
 
 def wait_in_sync(second: Daemon) -> float:
-    """Return the present time, to the second, once the node has found that it is in sync after it."""
+    """Return the present time, to the second, once the node has saved that it was in sync after it."""
     now = int(time.time()) + 1
-    time.sleep(now + 11 - time.time())  # two checks, of which only the next takeover plan shows the result
+
+    def is_saved() -> bool:
+        ok(second, "db", "query", "UPDATE visits SET id = id")
+        saved = json.loads(Home(second.home).synced.read_text())
+        return min(saved["state_ms"], saved["index_ms"], saved["postgres_ms"]) >= now * 1000
+
+    wait_until("the node has checked", is_saved, poll_s=1)
     return now
 
 
@@ -148,7 +155,8 @@ def test_the_second_takes_over_and_the_old_main_node_sets_its_later_writes_aside
         print(f"the takeover took {time.monotonic() - began:.1f} s:\n{user.shown}")
         for kind in ("cluster state and SQL", "files", "PostgreSQL", "volume notes/data"):
             shown = re.search(rf"^{kind} +({TIME})", user.shown, re.MULTILINE)
-            assert shown and in_sync_at - 120 < seconds(shown[1]) <= parted_at, user.shown
+            assert shown and seconds(shown[1]) <= parted_at, user.shown
+            assert (seconds(shown[1]) < in_sync_at) == kind.startswith("volume"), user.shown
         assert "warning" not in user.shown.partition("type the mesh ID")[2]
         check(second, [1, 2], notes=[1])
         write(second, 4)

@@ -20,14 +20,16 @@ from daemon.config.home import Home
 from daemon.postgres.data_directory import CONTROL_BACKUP_START
 from mesh.errors import ConflictError, RefusedError
 from tests.acceptance.postgres.test_part_time import is_archived
+from tests.acceptance.test_missing_sql_file import voters
 from tests.acceptance.test_part_time import ok, refusal
 from tests.acceptance.test_replace import advised, said_by_status
-from tests.e2e import notes_app
+from tests.e2e import bank_clients, notes_app
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.dialog import dialog
 from tests.e2e.groups import get, put
 from tests.e2e.managed_postgres import PATH, connect, wait_for_copies
 from tests.e2e.namespaces import missing, network_cluster
+from tests.e2e.sql import ask
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.schema_check import misfits_printed
@@ -36,6 +38,7 @@ pytestmark = [pytest.mark.default_timing, pytest.mark.deadline(900)]
 
 BUCKET = "photos"
 TIME = r"\d{4}-\d\d-\d\dT[\d:]{8}Z"
+COMPACTED_ENTRIES = 1200
 NO_WRITES = psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction
 
 
@@ -268,3 +271,25 @@ def test_an_interrupted_takeover_promotes_only_what_has_arrived_completely() -> 
         notes_app.ask(second, "notes", "/add/5")
         ok(second, "volumes", "restore", "notes", str(number), "--yes")
         assert notes_app.ask(second, "notes", "/notes") == [1]
+
+
+@pytest.mark.nightly
+def test_a_main_node_that_returns_after_the_log_was_compacted_keeps_its_changes_too() -> None:
+    with scratch() as folder, cluster(folder) as mesh:
+        main, second = voters(mesh)
+        ask(main, "CREATE TABLE t AS SELECT 'both' AS word")
+        mesh.wait_applied()
+        second.destroy()
+        wait_until("the main node is alone", lambda: ask(main, "UPDATE t SET word = 'main' RETURNING word"))
+        ends_at = main.status()["quorum"]["index"]
+        main.destroy()
+        assert second.up().status == 0
+        wait_without_quorum(second)
+        ok(second, "recover", "--yes", second.status()["mesh"]["id"])
+        with bank_clients.connect(second) as session:
+            while second.status()["quorum"]["index"] < ends_at + COMPACTED_ENTRIES:
+                session.execute("UPDATE t SET word = 'second' || clock_timestamp()")
+        assert main.up().status == 0
+        wait_until("it has set its state aside", lambda: "was the only voter" in Home(main.home).daemon_log.read_text())
+        wait_until("it has the survivor's rows", lambda: "second" in ask(main, "TABLE t"))
+        assert "this node has set aside its changes" in said_by_status(main)

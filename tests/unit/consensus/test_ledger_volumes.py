@@ -12,6 +12,7 @@ from consensus.ledger.features.volume_records import (
     AddVolume,
     AdvanceOperation,
     BeginOperation,
+    DropSnapshots,
     Leftover,
     OperationKind,
     Phase,
@@ -67,6 +68,16 @@ def test_the_first_volume_decides_the_node_and_outlives_the_app(mesh):
     assert mesh.say(AddVolume(APP, "../more", SECOND)) == "usage"
     mesh.world.script.say(RemoveApp(APP))
     assert [volume.name for volume in mesh.record.volumes] == [NAME]
+
+
+def test_a_volume_goes_back_to_the_snapshot_before_a_dropped_one(mesh):
+    assert [mesh.save(content, Reason.MANUAL) for content in (1, 2, 3)] == ["done"] * 3
+    assert mesh.say(DropSnapshots(APP, 2, (3,)), mesh.other) == "conflict"
+    assert mesh.say(DropSnapshots(APP, 1, (2, 3)), mesh.other) == "done"
+    (volume,), (snapshot,) = mesh.record.volumes, mesh.record.snapshots
+    assert (volume.snapshot, mesh.record.saved_ms(volume)) == (1, snapshot.created_ms)
+    assert mesh.begin(OperationKind.RECOVER, mesh.other) == "done"
+    assert mesh.say(DropSnapshots(APP, 1, (1,)), mesh.other) == "volume.busy"
 
 
 def test_a_recovery_keeps_the_old_folder_and_refuses_the_old_nodes_snapshots(mesh):

@@ -63,7 +63,7 @@ COPIES_OF_FIVE = 3
 """Of five members the ledger outlives two, and the three that go on have to be able to start every app."""
 PUSH_S = 20.0
 RETRIES = 3
-DEBT_RETRY_S = 30.0
+DEBT_FIRST_RETRY_S, DEBT_RETRY_S = 2.0, 30.0
 FRESH_S = 5.0
 
 OUTDATED_DRAFT = "app.changed"
@@ -393,23 +393,26 @@ class Scheduler:
     async def settle_debts(self, wait: Callable[[float], Awaitable[None]]) -> None:
         """For ever: hand sources that too few nodes have to another one, and drop those that no release names.
 
-        Each node pays its own. It is woken by every change; the same nodes are asked again after half a minute only.
+        Each node pays its own. It is woken by every change; the same nodes are asked again after a pause that doubles
+        up to half a minute. The first one is short, because a returning node is alive before it can fetch a source.
         """
-        asked: dict[str, tuple[Sequence[NodeId], float]] = {}
+        asked: dict[str, tuple[Sequence[NodeId], float, float]] = {}
         while True:
             lonely = self._lonely()
             asked = {bundle: last for bundle, last in asked.items() if bundle in lonely}
             for bundle in lonely:
                 candidates = [node for node in self._candidates() if not self.holds(node, bundle)]
                 now = trio.current_time()
-                last, at = asked.get(bundle, ((), -inf))
-                if set(candidates) == set(last) and now < at + DEBT_RETRY_S:
+                last, at, pause_s = asked.get(bundle, ((), -inf, DEBT_FIRST_RETRY_S))
+                is_repeated = set(candidates) == set(last)
+                if is_repeated and now < at + pause_s:
                     continue
-                asked[bundle] = (candidates, now)
+                asked[bundle] = (candidates, now, min(2 * pause_s, DEBT_RETRY_S) if is_repeated else DEBT_FIRST_RETRY_S)
                 await self._exchange.push(bundle, candidates, 1, deadline=now + PUSH_S)
             if self._ledger.age() < FRESH_S:  # an old copy does not name the sources of newer releases
                 await self._exchange.collect({release.bundle for release in self._ledger.state.releases.values()})
-            await wait(trio.current_time() + DEBT_RETRY_S)
+            due = (at + pause_s for _, at, pause_s in asked.values())
+            await wait(min(due, default=trio.current_time() + DEBT_RETRY_S))
 
     # --- looking ----------------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e.cluster import wait_until
 from tests.e2e.namespaces import missing, network_cluster
-from tests.e2e.partitions import WITNESS, agree, holder, lives, overlaps
+from tests.e2e.partitions import WITNESS, agree, holder, least_copies, lives, overlaps
 
 pytestmark = [pytest.mark.nightly, pytest.mark.default_timing, pytest.mark.deadline(400)]
 
@@ -24,6 +24,7 @@ def test_an_exclusive_app_never_runs_on_both_sides_of_a_partition():
         assert done.status == 0, done.err
         assert main.up().status == 0
         wait_until("n1 is the main node again", lambda: mesh.leader() is main and agree(mesh.nodes))
+        wait_until("n1 has the source", lambda: least_copies(mesh.nodes) == 2, 20)
         assert holder(mesh, main) is second
         mesh.cut([main], [second])
         wait_until("n1 runs it", lambda: holder(mesh, main) is main and main.status()["apps"]["healthy"], 90)

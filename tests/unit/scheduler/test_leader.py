@@ -32,6 +32,7 @@ class FakeLedger:
     def __init__(self, cluster: Cluster) -> None:
         self.is_leader = False
         self.leader = member(1).node_id
+        self.pair = None
         self.term = 1
         self.refuse = 0
         self.proposed: list[Entry] = []

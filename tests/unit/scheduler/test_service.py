@@ -65,7 +65,7 @@ def archive(name: str) -> bytes:
 class LocalLedger:
     """The real state machine without replication."""
 
-    leader = None
+    leader = pair = None
 
     def __init__(self) -> None:
         self.script = Script()
@@ -192,18 +192,19 @@ async def test_a_source_on_one_node_is_a_debt_that_is_asked_for_with_patience(tm
     assert len(deployed.debts) == len(setting.scheduler.debts("web")) == 1
     before = setting.exchange.asked
 
-    woken = iter(range(5))
+    pauses: list[int] = []
 
     async def wait(until: float) -> None:
-        """Woken at once, by changes that have nothing to do with it."""
-        assert until == pytest.approx(trio.current_time() + DEBT_RETRY_S, abs=1)
-        if next(woken, None) is None:
+        """Return at once every other time, as after an unrelated change."""
+        pauses.append(round(until - trio.current_time()))
+        if len(pauses) == 12:
             scope.cancel()
-        await trio.lowlevel.checkpoint()
+        await trio.sleep_until(trio.current_time() if len(pauses) % 2 else until)
 
     with trio.CancelScope() as scope:
         await setting.scheduler.settle_debts(wait)
-    assert setting.exchange.asked == before + 1
+    assert pauses[::2] == pauses[1::2] == [2, 4, 8, 16, DEBT_RETRY_S, DEBT_RETRY_S]
+    assert setting.exchange.asked == before + 6
 
 
 @pytest.mark.parametrize(("members", "asked"), [(2, 0), (4, 0), (5, 1)])

@@ -143,7 +143,7 @@ class RepairWorker:
         self._refused: Counter[NodeId] = Counter()  # copies, in this round
         self._stuck: Counter[NodeId] = Counter()  # the same in the last one
         self._has_seen_all = True  # in this round
-        self._referenced: ReferencedChunks | tuple[()] | None = None  # in this round, on a part-time node
+        self._referenced: ReferencedChunks | tuple[()] | None = None  # in this round, once it is needed
         self._sent, self._sending_s = 0, 0.0  # in this round, and how long that took
         self._full: dict[NodeId, CopyKind] = {}  # the most important kind that each had no room for in this round
         self._may_be_single: ReferencedChunks | tuple[()] | None = None  # in this round
@@ -189,8 +189,9 @@ class RepairWorker:
             before, present = present, self._present()
             room_before, room = room, self._refusals()
             is_short = self._is_short()
-            is_outdated = is_short and now >= recount_at and self._contents() != contents
-            if present - before or room != room_before or is_outdated:
+            if is_short and now >= recount_at and (not self._is_certain or self._contents() != contents):
+                due = now
+            if present - before or room != room_before:
                 due, pause_s = min(due, max(now + RETURN_S, paused_until)), RETRY_S / 2
             has_settled = placement.version != seen and not placement.has_moves
             if has_settled or now >= due:
@@ -386,6 +387,8 @@ class RepairWorker:
             return CopyKind.THIRD
         if not copies or not (self._full or self._is_short()):
             return CopyKind.REQUIRED  # with enough room the kinds are treated alike, so the index need not be read
+        if await self._is_unreferenced(name):
+            return CopyKind.SECOND  # its upload has not ended, and makes the copies that its bucket requires
         if self._may_be_single is None:
             try:
                 self._may_be_single = await self._files.chunks_allowing_one_copy()

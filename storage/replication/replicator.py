@@ -328,12 +328,16 @@ class ChunkReplicator:
         quorum, own = write.quorum, [] if slot is None else [slot]
         is_alive = slot is not None and self._is_alive(slot) and not is_suspect
         for node_id in chain(own if is_alive else (), write.handoff_nodes, () if is_alive else own):
-            if node_id in quorum.placement.gone or (quorum.is_safe and self.refused_by(node_id) is not None):
+            kind = CopyKind.THIRD if quorum.is_safe else write.chunk.kind
+            if node_id in quorum.placement.gone:
+                continue
+            if kind is not CopyKind.REQUIRED and kind.is_covered_by(self.refused_by(node_id)):
+                quorum.note_full(node_id)  # repair sends the copy if the node has room after all
                 continue
             began = trio.current_time()
             self._latency.begin(node_id)
             limit_s = STORE_S if self._peers.transport_of(node_id) in (None, Transport.TCP) else SLOW_STORE_S
-            chunk = _of_kind(write.chunk, CopyKind.THIRD) if quorum.is_safe else write.chunk
+            chunk = write.chunk if kind is write.chunk.kind else _of_kind(write.chunk, kind)
             try:
                 await self._peers.call(node_id, STORE, chunk, deadline=min(write.deadline, began + limit_s))
             except FreecloudError as error:

@@ -115,7 +115,7 @@ def _explained(error: BaseException, what: str) -> FreecloudError:
     if known.stable_code == "build.failed":
         return known
     if isinstance(known, StoreFullError):
-        return ExhaustedError(what, why=f"the mesh's store is full: {known.why}", code=DISK_FULL)
+        return ExhaustedError(what, why=f"the mesh's store is full: {known.why}", hint=known.hint, code=DISK_FULL)
     return disk_full(what, "the node's disk is full") if is_disk_full(known.why) else known
 
 

@@ -23,11 +23,11 @@ def test_removing_files_from_a_full_disk_makes_room_and_keeps_the_other_files(fo
         (folder / "old" / str(number)).write_bytes(os.urandom(4 * MIB))
     for name, size in (("kept", 2 * MIB), ("new", 16 * MIB)):
         (folder / name).write_bytes(os.urandom(size))
-    with mounts.small_disk(folder / "small", 320 * MIB) as small, cluster(small) as mesh:
+    with mounts.small_disk(folder / "small", 352 * MIB) as small, cluster(small) as mesh:
         (node,) = mesh.start(1)
         assert node.run("storage", "upload", str(folder / "kept")).status == 0
         filled = node.run("storage", "upload", str(folder / "old"))
-        assert filled.status and "remove stored files" in filled.err, filled
+        assert filled.status and "not enough space" in filled.err, filled
         assert node.run("storage", "rm", "--recursive", "old").status == 0
         # The collector rests for a multiple of each sweep's duration, so load makes this wait much longer.
         wait_until("the space is free", lambda: node.client.get("/v1/files")["bytes_here"] < 3 * MIB, limit_s=240)

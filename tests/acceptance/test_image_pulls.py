@@ -339,7 +339,7 @@ def test_a_full_disk(world: World, tmp_path: Path) -> None:
     make_image(tmp_path / "large", files={"noise": os.urandom(64 << 20)})
     large = world.registry.push(tmp_path / "large", "large:1")
     archive = save_archive(tmp_path / "large", tmp_path / "large.tar").read_bytes()
-    with small_disk(tmp_path / "disk", 320 << 20) as disk, cluster(disk) as mesh:  # the store leaves 256 MiB free
+    with small_disk(tmp_path / "disk", 352 << 20) as disk, cluster(disk) as mesh:  # the store leaves 288 MiB free
         mesh.environment |= world.registry.environment
         (node,) = mesh.start(1)
         world.registry.login(node)

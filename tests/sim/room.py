@@ -56,6 +56,15 @@ class SmallNode(FileNode):
     """A node whose disk has room for `capacity` chunks."""
 
     capacity = 0
+    _names_at_kill: frozenset[bytes] = frozenset()
+
+    def kill(self, *, has_power: bool) -> None:
+        self._names_at_kill = frozenset(self.names())
+        super().kill(has_power=has_power)
+
+    def names(self) -> set[bytes]:
+        """The index of a killed node is empty until its next start has rebuilt it."""
+        return set(self._names_at_kill) if self.life is None else super().names()
 
     def room_bytes(self) -> int:
         return (self.capacity - len(self._index.entries)) * BLOCK_BYTES
@@ -147,6 +156,7 @@ class SmallWorld(World):
             node.kill(has_power=rng.random() < 0.5)
             await trio.sleep(rng.uniform(0, 20))
             await self.nursery.start(node.run)
+            self.check_copies("after a restart")
         await trio.sleep(rng.choice((0.0, 0.1, 2.0, 30.0)))
 
     async def needed_names(self) -> set[bytes]:

@@ -1,5 +1,6 @@
 """When a node stops waiting for a leader."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -8,13 +9,16 @@ import trio
 from consensus.proposals.outcomes import Quorum
 from consensus.proposals.quorum_loss import LEADERLESS_S, QuorumLoss
 from consensus.raft.messages import configuration_of
+from consensus.replica.group_effects import Mode
 
 pytestmark = pytest.mark.autojump
 
 
 def node_of(voters="abc", reached="a", is_mesh_lost=False):
     """Return a double of node a's group, and its `QuorumLoss`."""
-    group = SimpleNamespace(leader=None, reached=reached, configuration=configuration_of(frozenset(voters)))
+    group = SimpleNamespace(
+        leader=None, mode=Mode.REPLICA, reached=reached, configuration=configuration_of(frozenset(voters))
+    )
 
     def quorum():
         return Quorum(tuple(voters), tuple(group.reached), group.leader is not None, False)
@@ -49,6 +53,15 @@ async def test_an_index_group_follows_the_cluster_state_unless_its_own_voters_an
     assert loss.is_lost()
     group.reached = "ab"
     assert not loss.is_lost()
+
+
+@pytest.mark.parametrize(("main", "is_lost"), [("a", False), ("b", True), (None, True)])
+async def test_the_main_node_of_two_keeps_waiting_until_it_goes_on_alone(main, is_lost):
+    group, loss = node_of(voters="ab")
+    group.configuration = replace(group.configuration, main=main)
+    loss.note_leader()
+    await trio.sleep(2 * LEADERLESS_S)
+    assert loss.is_lost() == is_lost
 
 
 async def test_a_node_that_knows_no_voters_yet_keeps_waiting():

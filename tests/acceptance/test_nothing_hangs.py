@@ -17,7 +17,7 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e import bank_clients
 from tests.e2e.cluster import wait_until
-from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies
+from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.e2e.postgres_clients import Session, frozen, processes_of
 from tests.e2e.s3 import create_key, s3_client
 
@@ -166,6 +166,15 @@ def test_a_database_with_a_cancelled_commit_refuses_its_clients_until_a_replica_
     assert wait_until("the database answers", rows) == [(1,)]
 
 
+@pytest.mark.nightly
+def test_a_command_that_changes_postgres_ends_while_no_replica_answers(chain):
+    with frozen(*chain[1:]):
+        create = partial(chain[1].client.post, PATH + "/databases", {"name": "second"})
+        assert NO_REPLICA in refusal(create, FIRST_S)
+    done = chain[1].run("db", "postgres", "create", "second")
+    assert done.status == 0, done.err
+
+
 def test_a_node_without_a_quorum_refuses_every_write_and_recovers(shared_mesh, chain):
     node, *others = chain
     s3 = s3_client(node, create_key(node, "shop"), retries={"total_max_attempts": 1})
@@ -198,3 +207,20 @@ def test_a_node_without_a_quorum_refuses_every_write_and_recovers(shared_mesh, c
     for pool, open_connection in ((built_in, bank_clients.connect), (managed, connect)):
         with open_connection(node) as connection:
             pool.check_rows(connection)
+
+
+@pytest.mark.nightly
+def test_the_second_of_two_nodes_frees_its_clients_when_the_main_node_is_lost():
+    with scratch() as folder, postgres_cluster(folder, 2) as mesh:
+        main, second = mesh.nodes
+        assert wait_for_copies(mesh, 2)[0] is main
+        with (
+            Pool([partial(bank_clients.connect, second)] * 4) as built_in,
+            Pool([partial(connect, second)] * 4) as managed,
+        ):
+            for pool in (built_in, managed):
+                pool.wait_for("committed")
+            main.destroy()
+            for pool in (built_in, managed):
+                pool.wait_for("no quorum: 1 of 2 voters")
+        assert max(built_in.longest_s, managed.longest_s) < FIRST_S

@@ -234,7 +234,7 @@ def test_a_database_is_kept_and_the_settings_add_and_attach_volumes(wizard, mesh
     expect(page.get_by_role("list", name="Volumes")).not_to_contain_text("media")
     expect(page.get_by_role("list", name="Volumes")).to_contain_text("keeps the file notes.db")
     click(page, "Add or attach a volume")
-    page.get_by_role("group", name="New volume").get_by_role("combobox").first.select_option("media")
+    page.get_by_role("group", name="New volume").get_by_label("Volume", exact=True).select_option("media")
     page.get_by_label("Volume path").fill("media")
     check_screen(page, "settings-volumes")
     click(page, "Attach volume")

@@ -5,7 +5,7 @@ import { type KeyboardEvent, useState } from "react";
 
 import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
-import { ProblemAlert } from "@/components/states";
+import { Loading, ProblemAlert } from "@/components/states";
 import { Code } from "@/components/text";
 import { Button } from "@/components/ui/button";
 import { Checkbox, Field, Input, Select } from "@/components/ui/input";
@@ -20,6 +20,9 @@ import {
   volumesOf,
   withVolume,
 } from "@/screens/apps/settings/volumes";
+
+/** A volume that was just detached counts as unused only when its replica has stopped. */
+const REFRESH_MS = 3000;
 
 const KIND_LABELS: Record<Kind, string> = {
   path: "A whole folder",
@@ -110,7 +113,9 @@ function VolumeForm({ app, taken, isContainer, onAdd, onCancel }: FormProps) {
   const [typedName, setTypedName] = useState("");
   const [kind, setKind] = useState<Kind>("path");
   const [path, setPath] = useState("");
-  const listed = useQuery(`volumes-to-attach/${app}`, (signal) => call(api.GET("/v1/volumes", { signal })));
+  const listed = useQuery(`volumes-to-attach/${app}`, (signal) => call(api.GET("/v1/volumes", { signal })), {
+    refreshMs: REFRESH_MS,
+  });
   const unused = listed.data?.volumes.filter(
     (volume) => volume.app === app && volume.state === "unused" && !taken.includes(volume.name),
   );
@@ -125,6 +130,8 @@ function VolumeForm({ app, taken, isContainer, onAdd, onCancel }: FormProps) {
     if (canAdd) add();
   };
   const input = { className: "font-mono", onKeyDown: addOnEnter };
+  // The list decides which field comes first, so fields that were shown earlier would move under the pointer.
+  if (!listed.data && !listed.error) return <Loading rows={2} />;
   return (
     <div role="group" aria-label="New volume" className="grid gap-3 rounded-lg border p-3 sm:grid-cols-2">
       <ProblemAlert error={listed.error} onRetry={listed.reload} className="sm:col-span-2" />

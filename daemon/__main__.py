@@ -115,6 +115,7 @@ def _run(config: Config, hosted: HostedStart | None) -> None:
 def _execute_again(key: str) -> NoReturn:
     """Replace this process by a new daemon with the same settings. The pipes that its starter passed are gone."""
     command = [word for word in sys.orig_argv if not word.partition("=")[0].endswith("-descriptor")]
+    os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[0])  # LMDB's data file would survive the exec
     if key:
         reader, writer = os.pipe()
         os.write(writer, key.encode())

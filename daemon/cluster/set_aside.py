@@ -33,7 +33,8 @@ def keep_content(home: Home, name: str) -> None:
     folder = home.lost_and_found / name
     folder.mkdir(mode=0o700, parents=True)
     for source in (home.chunks.resolve(), home.bundles.resolve()):
-        target = source.parent / home.lost_and_found.name / name / source.name  # hard links stay on one disk
+        is_on_data_disk = source.parent != home.root.resolve()  # hard links cannot leave that disk
+        target = (source.parent / name if is_on_data_disk else folder) / source.name
         target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             _duplicate(source, target)
@@ -41,7 +42,7 @@ def keep_content(home: Home, name: str) -> None:
             shutil.rmtree(target, ignore_errors=True)
             source.rename(target)
             source.mkdir(mode=0o700)
-        if not (folder / source.name).exists():
+        if is_on_data_disk:
             (folder / source.name).symlink_to(target)
     os.sync()
 

@@ -18,6 +18,7 @@ from daemon.cluster.takeover_mark import TakeoverMark, active_mark
 from daemon.documents.recovery import Takeover, TakeoverPlan
 from daemon.web.answers import LINES
 from daemon.web.validation import schema
+from mesh.link.mux_events import UNRESPONSIVE_S
 from mesh.names import NodeId
 
 TAKE_OVER = schema(("mesh_id", "plan"), mesh_id="string", plan="string", accept_loss="boolean")
@@ -29,6 +30,11 @@ def unfinished_takeover(services: Services) -> TakeoverMark | None:
     """Return the mark of a takeover that has recovered the cluster state, and has not finished its other steps."""
     mark = active_mark(services.home, services.ledger.state)
     return mark if mark is not None and mark.epoch < services.ledger.status().epoch else None
+
+
+def answers(services: Services, node: NodeId) -> bool:
+    """Check whether a node responds now. Gossip takes longer to give up on it."""
+    return services.peers.silent_s(node) < UNRESPONSIVE_S
 
 
 def new_mark(services: Services, lost: Member) -> TakeoverMark:

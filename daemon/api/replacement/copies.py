@@ -48,7 +48,7 @@ async def add_files(services: Services, plan: Plan) -> None:
         plan.lose("files", f"possibly files that could not be checked: {count.unlisted}; see `freecloud storage check`")
 
 
-async def add_sources(services: Services, plan: Plan) -> None:
+async def apps_without_source(services: Services) -> list[str]:
     """Find the apps whose source no running node has. A node's report lists only some, so the others are asked for."""
     state, deadline, lost = services.ledger.state, deadline_in(SOURCES_S), list[str]()
     records = (observed(services, node).record for node in live_members(services) if state.members[node].trusted)
@@ -64,8 +64,12 @@ async def add_sources(services: Services, plan: Plan) -> None:
         for name, app in state.apps.items():
             if not (bundle := state.releases[name, app.current].bundle).startswith(reported):
                 nursery.start_soon(look_for, name, bundle)
-    if lost:
-        apps = listed(sorted(lost))
+    return sorted(lost)
+
+
+async def add_sources(services: Services, plan: Plan) -> None:
+    if lost := await apps_without_source(services):
+        apps = listed(lost)
         plan.lose("sources", f"the source of {apps}, which no running node has{_unless_others_return(services, plan)}")
         plan.afterwards.append(f"deploy these apps again, because their source is lost: {apps}")
 

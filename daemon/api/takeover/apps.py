@@ -7,6 +7,7 @@ from collections.abc import Collection
 import trio
 
 from consensus.ledger.records import Member, ReleaseState
+from daemon.api.replacement.copies import apps_without_source
 from daemon.api.services import Services
 from daemon.api.takeover.files import system_objects
 from daemon.apps.images import BUCKET
@@ -16,17 +17,15 @@ from daemon.apps.projects.members import current_manifests
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
 from daemon.deploys.views.apps import app_summary
-from mesh.errors import FreecloudError
 from scheduler.manifest.container_spec import Container
 
-SOURCES_S = 5.0
 START_S = 120.0
 
 
 async def find_obstacles(services: Services, lost: Member) -> dict[str, str]:
     """Return, by app, why it cannot start on this node and what to do."""
     manifests = current_manifests(services.ledger.state)
-    found = dict.fromkeys(await _without_source(services), "this node lacks its source; deploy it again")
+    found = dict.fromkeys(await apps_without_source(services), "this node lacks its source; deploy it again")
     containers = {app: each.container for app, each in manifests.items() if each.container is not None}
     if containers and not services.files.indexes.unavailable():
         blobs = {path: is_here async for path, _, is_here in system_objects(services, BUCKET, CONTENTS)}
@@ -37,21 +36,6 @@ async def find_obstacles(services: Services, lost: Member) -> dict[str, str]:
         if manifest.node == lost.name:
             found[app] = f"it runs only on {lost.name}"
     return dict(sorted(found.items()))
-
-
-async def _without_source(services: Services) -> list[str]:
-    state, deadline, lacking = services.ledger.state, deadline_in(SOURCES_S), list[str]()
-
-    async def look_for(app: str, bundle: str) -> None:
-        try:
-            await services.scheduler.fetch_source(bundle, deadline=deadline)
-        except FreecloudError:
-            lacking.append(app)
-
-    async with trio.open_nursery() as nursery:
-        for name, app in state.apps.items():
-            nursery.start_soon(look_for, name, state.releases[name, app.current].bundle)
-    return lacking
 
 
 async def _has_image(services: Services, container: Container, blobs: dict[str, bool]) -> bool:

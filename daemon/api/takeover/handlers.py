@@ -11,7 +11,7 @@ from consensus.ledger.records import Member
 from consensus.replica.epochs import epoch_number
 from daemon.api.body import json_of
 from daemon.api.cluster.recovery import SHARDS_S, SURVEY_S, check_mesh_id, recover_quorum
-from daemon.api.cluster.takeover import TAKE_OVER, new_mark, node_to_take_over, unfinished_takeover
+from daemon.api.cluster.takeover import TAKE_OVER, answers, new_mark, node_to_take_over, unfinished_takeover
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.api.takeover import volumes
@@ -27,7 +27,6 @@ from daemon.cluster.takeover_mark import TakeoverMark, remove_mark
 from daemon.documents.recovery import Takeover, TakeoverPlan
 from daemon.web.answers import Emit, Lines
 from mesh.errors import ConflictError, FailedError, RefusedError
-from mesh.link.mux_events import UNRESPONSIVE_S
 
 REPEAT_S = 10.0
 
@@ -61,7 +60,7 @@ async def _lost_node(services: Services) -> Member:
     survivors = await services.ledger.survivors(deadline=deadline_in(SURVEY_S))
     has_leader = any(each.leader is not None for each in survivors)
     lost = node_to_take_over(services, [each.node_id for each in survivors], has_leader=has_leader)
-    if lost is not None and (unfinished_takeover(services) or services.peers.silent_s(lost.node_id) >= UNRESPONSIVE_S):
+    if lost is not None and (unfinished_takeover(services) or not answers(services, lost.node_id)):
         return lost
     other = other_of_two(services.ledger.state, services.identity.node_id)
     if other is None:

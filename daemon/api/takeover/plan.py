@@ -9,6 +9,7 @@ import trio
 from consensus.fsm.parts import StoredPart
 from consensus.ledger.features.volume_records import AppVolumes
 from consensus.ledger.records import Member
+from daemon.api.cluster.takeover import answers
 from daemon.api.replacement.copies import AUDIT_S
 from daemon.api.replacement.plan import listed
 from daemon.api.services import Services
@@ -34,7 +35,7 @@ def plan_id(services: Services) -> str:
 
 def volumes_on(services: Services, lost: Member) -> list[AppVolumes]:
     """List the volumes to take over. A node that has returned during the takeover keeps those that it still has."""
-    if lost.node_id in live_members(services) and lost.node_id in services.peers.linked():
+    if answers(services, lost.node_id):
         return []
     return [each for _, each in sorted(services.ledger.state.volumes.apps.items()) if each.node == lost.node_id]
 

@@ -7,13 +7,12 @@ only a forced recovery keeps its copy.
 from __future__ import annotations
 
 import secrets
-from dataclasses import replace
 
 from consensus.ledger.features.postgres_records import ForceRecovery, Keep, Member, Origin, Server
+from daemon.api.cluster.takeover import answers
 from daemon.api.services import Services
 from daemon.api.takeover.files import system_objects
 from daemon.base.clock import when
-from daemon.cluster.member_status import live_members
 from daemon.cluster.takeover_mark import TakeoverMark
 from daemon.documents.recovery import TakeoverData
 from daemon.postgres.archive_store import BUCKET, ArchiveStore
@@ -99,16 +98,16 @@ def _is_ahead(replay: Replay, server: Server, end: WalEnd) -> bool:
 
 
 def is_pending(services: Services, server: Server, mark: TakeoverMark) -> bool:
-    """Check whether the server still depends on the lost node."""
-    if server.is_alone and server.primary.node in live_members(services):
-        return server.primary.node != mark.node and mark.holds(server)
-    return mark.holds(server) or not server.is_alone
+    """Check whether the server still needs its recovery. A lone primary that has returned meanwhile goes on."""
+    if server.is_alone and server.primary.node == mark.node:
+        return not answers(services, mark.node)
+    return mark.holds(server) or not (server.is_alone or answers(services, mark.node))
 
 
 async def take_over(services: Services, server: Server, choice: Choice) -> str:
     assert choice.member is not None, "the caller has checked that"
     context = services.postgres.node.context
-    await context.propose(ForceRecovery(server.id, server.revision, replace(choice.member, index=0), choice.origin))
+    await context.propose(ForceRecovery(server.id, server.revision, choice.member, choice.origin))
     services.events.add("postgres.recovered", f"after a takeover, PostgreSQL {choice.text}")
     return f"PostgreSQL {choice.text}"
 

@@ -91,11 +91,15 @@ async def test_the_times_outlive_a_restart_but_not_the_data_that_they_describe(h
     assert not node.start().synced.index_ms
 
 
+@pytest.mark.parametrize("has_data_disk", [True, False])
 @pytest.mark.parametrize("has_links", [True, False])
-def test_set_aside_chunks_outlive_garbage_collection(home: Home, has_links: bool, monkeypatch) -> None:
+def test_set_aside_chunks_outlive_garbage_collection(home: Home, has_links, has_data_disk, monkeypatch) -> None:
     def refuse(*arguments: object) -> None:
         raise OSError(errno.EPERM, "no hard links")
 
+    if has_data_disk:
+        (disk := home.root.parent / "disk").mkdir()
+        home.chunks.symlink_to(home.chunks.rename(disk / "chunks"))
     chunks = {name_of(content): content for content in (os.urandom(100), os.urandom(PACKED_BYTES_MAX + 1))}
     store = ChunkStore.open(home.chunks, reserve_bytes=0)
     for name, content in chunks.items():

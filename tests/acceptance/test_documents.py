@@ -152,6 +152,7 @@ COMMANDS = (
     "storage status",
     "storage mb other --quota 1Gi",
     "storage quota other 2Gi",
+    "storage min-copies other 1",
     "storage check",
     "storage rekey",
     "storage keys create --bucket other --name laptop",

@@ -170,6 +170,8 @@ class SmallWorld(World):
         await trio.sleep(SETTLE_S)
         writes = self.writes
         await trio.sleep(REST_S)
+        if self.faults:
+            return  # the files may be unreadable
         if self.writes != writes:
             self.faults.append(f"the nodes wrote or deleted {self.writes - writes} chunks while nothing changed")
         copies, most = self.copies(), min(COPIES, len(self.small))
@@ -233,7 +235,8 @@ async def _run(seed: int, rng: random.Random, folder: Path) -> list[str]:
                 await world.step(number)
             world.lost = 0.0
             await world.check_rest()
-            await world.check_recovery()
+            if not world.faults:
+                await world.check_recovery()
         nursery.cancel_scope.cancel()
     return world.faults[:3]
 

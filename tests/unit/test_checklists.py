@@ -37,7 +37,7 @@ SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "che
 STEPS = [kind for each in FEATURES if each.backup for kind in import_module(each.backup).RULES.steps]
 KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
 KINDS |= {"image", "image-blob", "left_behind"}
-NEW_KINDS = {"backup_schedule", "dependency_lock", "share_links"}
+NEW_KINDS = {"system_bucket", "backup_schedule", "dependency_lock", "share_links"}
 """The kinds of entry that `FEATURE_LEVEL` adds. Its release makes the first archive that has them."""
 
 

@@ -38,6 +38,7 @@ PATHS = {
     "parts": "cluster-state",
     "parts/files*": FILES,
     "lost+found": "quarantine",
+    "*.set-aside": "quarantine",
 }
 """Paths are relative to the state directory; see `daemon.disk.walk.Walk`."""
 

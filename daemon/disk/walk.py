@@ -80,7 +80,8 @@ class Walk:
                     if stat.S_ISDIR(status.st_mode):
                         self._enter(descriptor, entry.name, path, label, depth + 1)
                 except OSError as error:
-                    if error.errno not in REPLACED:
+                    is_of_fsck = path == "lost+found" and error.errno == errno.EACCES  # at the top of a data disk
+                    if error.errno not in REPLACED and not is_of_fsck:
                         self.problem = f"cannot read {path[:200]!r}: {error.strerror}"
 
     def _enter(self, parent: int, name: str, path: str, label: str, depth: int) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path, PurePath
 import pytest
 
 from cli.service import unit
+from daemon.cluster.set_aside import keep_content
 from daemon.config.data_record import (
     INCOMING,
     MOVED,
@@ -135,3 +136,11 @@ def test_a_system_unit_is_ordered_after_every_mount_that_could_hold_the_data():
     text = unit.render(settings, python="/p", user=False, environment_file="/e", data_directory=PurePath(paths[-1]))
     assert f"After={' '.join(names)}\n" in text
     assert unit.parse(text) == settings
+
+
+def test_chunks_that_are_set_aside_stay_on_the_data_disk_outside_its_lost_and_found(moved, monkeypatch):
+    monkeypatch.setattr(os, "sync", lambda: None)
+    moved.bundles.mkdir()
+    keep_content(moved, "1.set-aside")
+    assert (moved.lost_and_found / "1.set-aside/chunks/file").samefile(moved.chunks / "file")
+    assert not (moved.data_directory() / "lost+found").exists()

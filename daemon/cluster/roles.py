@@ -58,7 +58,7 @@ def suggestion(name: str, *, battery: bool, absences: int, always_on: int) -> st
         return ""
     sign = "has a battery" if battery else f"was away {absences} times in {ABSENCES_DAYS} days"
     effect = {
-        2: "writes stop whenever it is off",
+        2: "writes stop or have one copy whenever it is off",
         3: "the mesh tolerates no other failure while it is off",
     }.get(always_on, "each absence raises an alert and starts a repair")
     price = "; writes then need both other nodes" if always_on == 3 else ""

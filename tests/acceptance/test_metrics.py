@@ -254,6 +254,7 @@ def test_a_dead_node_is_silent_and_the_others_still_respond(mesh: Cluster) -> No
 @pytest.mark.nightly
 def test_a_node_that_was_down_leaves_a_gap(own_mesh: Cluster) -> None:
     first, second = own_mesh.start(2)
+    assert first.run("nodes", "main", "--wait-for-both").status == 0
     wait_until("n2 has written a row", lambda: any(path.stat().st_size for path in second.home.glob("metrics/*")))
     second.kill_daemon()
     killed_s = time.time()

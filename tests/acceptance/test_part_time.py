@@ -154,6 +154,7 @@ def test_no_statement_or_upload_fails_in_twenty_suspensions_and_the_laptop_recov
 @pytest.mark.default_timing
 def test_status_suggests_part_time_for_a_voter_that_is_often_away(mesh: Cluster) -> None:
     server, laptop = mesh.start(2)
+    ok(server, "nodes", "main", "--wait-for-both")
     for _ in range(3):
         with suspended(laptop):
             wait_until("it is down", lambda: server.status()["nodes"]["down"])

@@ -79,7 +79,7 @@ def test_the_removal_of_a_node_says_beforehand_what_ends_with_it(page, mesh, fol
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text(f"only n2 makes the scheduled backups to {folder}, so they stop")
     expect(dialog).to_contain_text("all share links end")
-    expect(dialog).to_contain_text("without n2, the mesh tolerates no failure: writes stop whenever n1 or n3 is down")
+    expect(dialog).to_contain_text("without n2, the mesh tolerates no failure of its main node, which is n1 or n3")
     check_screen(page, "nodes-remove")
 
 

@@ -141,10 +141,8 @@ def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[s
     me, always_on = services.identity.node_id, sum(member.is_always_on for member in members.values())
     # A machine that is away itself sees the others go down.
     is_steady = me in members and members[me].is_always_on and not battery(me)
-    found, pair = [], services.ledger.pair
+    found = []
     for node in services.ledger.quorum().voters:
-        if pair is not None and node == pair.second:
-            continue  # its absence stops nothing
         if node in members and members[node].is_always_on and observed(services, node).state != "down":
             absences = count_absences(services.gossip.history(node), wall_ms()) if is_steady and node != me else 0
             found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))

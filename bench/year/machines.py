@@ -156,7 +156,7 @@ class HomeMesh(LanMesh):
 
     def power_on(self, *nodes: Daemon) -> None:
         for node in nodes or self.cluster.nodes:
-            self._plug_in(node.host)
+            self.plug_in(node.host)
             self._wires.set_cable(node.host, plugged=True)
             self.boxes[node.name].boot()
             node.prefix = self.boxes[node.name].inside

@@ -73,18 +73,18 @@ class LanMesh(ReferenceMesh):
 
     def power_on(self, *nodes: Daemon) -> None:
         for node in nodes or self.cluster.nodes:
-            self._plug_in(node.host)
+            self.plug_in(node.host)
         super().power_on(*nodes)
 
     def _new_node(self, number: int) -> tuple[Daemon, list[str]]:
         name, host = f"n{number}", self._wires.add()
-        self._plug_in(host)
+        self.plug_in(host)
         self._translate(host, TO_THE_ROUTER)
         environment = dict(self.cluster.environment)
         node = Resident(name, self.cluster.folder / name, prefix=host.prefix, environment=environment, host=host)
         return node, ["--listen", f"{host.address}:{MESH_PORT}", "--acme-directory", self.ca.directory, *FLAGS]
 
-    def _plug_in(self, host: Host) -> None:
+    def plug_in(self, host: Host) -> None:
         host.namespace.run("ip", "link", "set", "eth0", "up")
         host.namespace.run("ip", "route", "replace", "default", "via", self.router.address)
 
@@ -95,7 +95,7 @@ class LanMesh(ReferenceMesh):
 
 
 @contextmanager
-def lan_mesh(folder: Path, only: Sequence[str] = PROGRAMS) -> Iterator[LanMesh]:
+def lan_mesh(folder: Path, only: Sequence[str] = PROGRAMS, nodes: int = NODES) -> Iterator[LanMesh]:
     """Start the mesh as `reference_mesh` does."""
     assert not (why := missing(only)), why
     with ExitStack() as stack:
@@ -105,4 +105,4 @@ def lan_mesh(folder: Path, only: Sequence[str] = PROGRAMS) -> Iterator[LanMesh]:
         server = stack.enter_context(knot(router.address, 53))
         ca = stack.enter_context(pebble(folder / "ca", dns_server=server.address))
         new = partial(LanMesh, wires=wires, server=server)
-        yield stack.enter_context(installed_mesh(new, folder, ca, only, NODES, {}))
+        yield stack.enter_context(installed_mesh(new, folder, ca, only, nodes, {}))

@@ -70,7 +70,8 @@ def choose_main(
     if not had_main and _other_nodes(state, voters):
         return None  # a mesh of three with one node down
     staying = [node for node in voters if is_staying(state.members[node])]
-    if holder in voters and (not staying or (holder in staying and not is_steady)):
+    may_move = is_steady and not any(_is_copying_postgres(state, node) for node in voters - {holder})
+    if holder in voters and (not staying or (holder in staying and not may_move)):
         return holder
     return preferred_main(state, staying or voters)
 
@@ -84,6 +85,15 @@ def should_lead(state: LedgerState, main: NodeId | None, leader: NodeId) -> bool
     """Check whether a group's main node should take over from its present leader."""
     member = None if main is None else state.members.get(main)
     return member is not None and main != leader and is_staying(member)
+
+
+def _is_copying_postgres(state: LedgerState, node: NodeId) -> bool:
+    """Check whether a node has a copy of PostgreSQL with which it could not continue alone yet."""
+    server = state.postgres.server
+    member = None if server is None else server.member_on(node)
+    if server is None or member is None or member == server.primary:
+        return False
+    return member not in server.replicas or not server.in_sync
 
 
 def _other_nodes(state: LedgerState, voters: frozenset[NodeId]) -> list[NodeId]:

@@ -222,6 +222,7 @@ COMMANDS = (
     "audit",
     "down",
     "up --detach",
+    "nodes main",
     "nodes remove n2",
 )
 """Every command that takes one node, with what it needs."""
@@ -499,6 +500,7 @@ def _members(ask: Asker, second: Daemon) -> None:
     ask("GET", "/v1/certificate")
     ask("GET", "/v1/certificate-proofs/00000000")
     ask("GET", "/v1/containers/support")
+    assert ask("GET", "/v1/main-node")["main"] == ask("POST", "/v1/main-node", {"node": "n1"})["preferred"] == "n1"
     ask("POST", "/v1/nodes/n2/labels", {"labels": ["disk=ssd"]})
     ask("POST", "/v1/nodes/n2/reach", {"address": second.addresses["mesh"]})
     ask("POST", "/v1/nodes", {"provider": "manual", "url": "https://127.0.0.1:9", "name": "box"})
@@ -854,6 +856,8 @@ def _refusals(ask: Asker) -> None:
 
 def _the_end(ask: Asker, second: Daemon) -> None:
     """One of two is lost for good, the other goes on alone, and stops."""
+    ask("POST", "/v1/main-node", {"wait_for_both": True})
+    wait_until("writes wait for both", lambda: not ask("GET", "/v1/main-node")["is_changing"])
     second.destroy()
     wait_until("nobody leads", lambda: ask("GET", "/v1/recover")["leaderless"])
     assert ask("GET", "/v1/nodes/n2/why")["story"]
@@ -915,6 +919,7 @@ def test_every_command_prints_what_its_page_says(
     assert not misfits_printed("join", joined.out)
     voters = ["n1", "n3"]  # a join returns before the node votes, and until then its loss leaves nothing to recover
     wait_until("the joiner votes", lambda: sorted(first.status()["quorum"]["voters"]) == voters)
+    assert first.run("nodes", "main", "--wait-for-both").status == 0
     joiner.destroy()
     words = ("recover", "--json", "--yes", first.status()["mesh"]["id"])
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)

@@ -72,7 +72,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
         "files settings",  # of the packages, only the major version
         {
             "id epoch revision generation origin peaks": DERIVED,
-            "platform chain joiner in_sync is_alone is_star successor is_cut_off is_rejoining": NODES,
+            "platform chain joiner in_sync is_alone is_star successor is_cut_off is_behind is_rejoining": NODES,
             "created_ms changed_ms reason": HISTORY,
         },
     ),

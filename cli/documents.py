@@ -336,6 +336,7 @@ PRINTED: dict[str, Any] = {
     "nodes replace --plan": recovery.ReplacementPlan,
     "nodes drain": nodes.NodeDraining,
     "nodes drain --wait": nodes.NodeLeaving,
+    "nodes main": status.MainNode,
     "nodes set": nodes.NodeRole,
     "nodes set --traffic-allowance": nodes.Node,
     "nodes label": nodes.NodeLabels,

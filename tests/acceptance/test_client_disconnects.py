@@ -84,6 +84,7 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/db/postgres/moves/{name}", '{"to": "postgres"}'),
         Call("POST", "/v1/nodes/n2/replacement", '{"accept": []}'),  # test_replace.py interrupts one that runs
         Call("POST", "/v1/takeover", '{"mesh_id": "x", "plan": "x"}'),  # and test_takeover.py one of these
+        Call("POST", "/v1/disk/move", '{"directory": "/proc/absent"}', is_local=True),
         Call("POST", "/v1/telemetry/webhook/test"),
         Call("GET", "/v1/telemetry"),
         Call("PUT", "/v1/cdn/site", json.dumps(CDN)),

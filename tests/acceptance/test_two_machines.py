@@ -42,6 +42,11 @@ class Clients:
                 session.execute("INSERT INTO marks VALUES (%s)", (mark,))
         elif name == "files":
             put(node, BUCKET, mark, mark.encode() * 5000)
+        elif name == "gitea":  # its own client makes a repository, which takes seconds without any fault
+            with self._mesh.login(name, node) as login, login.http(auth=(login.user, login.password)) as http:
+                http.post(
+                    f"/api/v1/repos/{login.user}/{PROJECT}/labels", json={"name": mark, "color": "#000000"}
+                ).raise_for_status()
         elif name == "ihatemoney":  # its own client signs in each time, which the program limits
             with self._mesh.login(name, node) as login, login.http(auth=(PROJECT, CODE)) as http:
                 http.post(MEMBERS, data={"name": mark}).raise_for_status()
@@ -79,15 +84,21 @@ class Clients:
             {key: each.result() for key, each in writers.items()},
         )
 
-    def check(self, node, *, without=()):
+    def check(self, node, *, has_volumes=True):
         with node.host.namespace.entered(), connect(node) as session:
             assert {*self.marks["sql"]} <= {mark for (mark,) in session.execute("SELECT mark FROM marks")}
         assert all(get(node, BUCKET, mark) == mark.encode() * 5000 for mark in self.marks["files"])
         with self._mesh.login("ihatemoney", node) as login, login.http(auth=(PROJECT, CODE)) as http:
             assert {*self.marks["ihatemoney"]} <= {each["name"] for each in http.get(MEMBERS).json()}
-        for name in ON_VOLUMES.difference(without):
-            for mark in self.marks[name]:
-                self._mesh.read(name, mark, node)
+        with self._mesh.login("gitea", node) as login, login.http(auth=(login.user, login.password)) as http:
+            path, labels = f"/api/v1/repos/{login.user}/{PROJECT}/labels", set()
+            for number in count(1):
+                if not (page := http.get(path, params={"page": number}).raise_for_status().json()):
+                    break
+                labels |= {each["name"] for each in page}
+            assert {*self.marks["gitea"]} <= labels
+        for mark in self.marks["radicale"] if has_volumes else ():
+            self._mesh.read("radicale", mark, node)
 
 
 def wait_until_either_can_stop(mesh):
@@ -124,8 +135,8 @@ def test_the_programs_outlast_a_cut_two_reboots_and_the_loss_of_the_main_node():
             clients.check(rebooted)
 
         for name in ON_VOLUMES:
+            mesh.write(name, "saved", first)
             run(first, "volumes", "snapshot", name)
-        in_snapshots = {name: clients.marks[name][-1] for name in ON_VOLUMES}
         with clients.writing("before the loss", first):
             time.sleep(5)
         mesh.cut_power(first)
@@ -135,6 +146,6 @@ def test_the_programs_outlast_a_cut_two_reboots_and_the_loss_of_the_main_node():
         print(done.out, done.err, f"the takeover took {time.monotonic() - began:.0f} s")
         mesh.wait_until_all_answer(via=second)
         print(f"all programs answered after {time.monotonic() - began:.0f} s")
-        clients.check(second, without=ON_VOLUMES)
-        for name, mark in in_snapshots.items():
-            mesh.read(name, mark, second)
+        clients.check(second, has_volumes=False)
+        for name in ON_VOLUMES:
+            mesh.read(name, "saved", second)

@@ -7,11 +7,14 @@ message kind, field and enumeration member that the next level adds, so a new fe
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import ContextVar
 
 from mesh.errors import UpgradeNeeded
 
 MINIMUM_LEVEL = 30
 """The previous release's level. A node links only to peers that support it, and serves only a mesh that uses it."""
+
+_IS_LIFTED = ContextVar("is_lifted", default=False)
 
 
 class LevelGate:
@@ -32,7 +35,18 @@ class LevelGate:
     def allows(self, level: int) -> bool:
         """Return whether this level's formats may be used, so that an older operation can do without them."""
         current = self._read_level()
-        return current is None or current >= level
+        return current is None or current >= level or _IS_LIFTED.get()
+
+    def lifted[*Arguments, T](self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+        """Call a function that stores committed data, whose formats the mesh has accepted already.
+
+        This node's copy of the cluster state may be older than that data, and still have the previous level.
+        """
+        token = _IS_LIFTED.set(True)
+        try:
+            return function(*arguments)
+        finally:
+            _IS_LIFTED.reset(token)
 
     def require(self, level: int) -> None:
         """Raise UpgradeNeeded if the mesh is below this level."""

@@ -28,9 +28,10 @@ from consensus.ledger.voters import is_stopping
 from consensus.proposals.messages import NO_SESSION
 from consensus.raft.messages import Configuration
 from consensus.raft.outputs import RaftStatus
-from consensus.raft.solo import is_main
+from consensus.raft.solo import MAIN_NODE_LEVEL, is_main
 from consensus.replica.group_core import HAND_OVER_S, HAND_OVER_S_MAX
 from mesh.dataclass import dataclass
+from mesh.levels import GATE
 from mesh.machine import NO_DEADLINE
 from mesh.names import NodeId
 
@@ -186,6 +187,8 @@ class MembershipReconciler:
             return key_floor
         if key_floor.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
             return None  # the local cluster state is behind; only a recovery can make it forget a member
+        if of_ledger.main is not None and not GATE.allows(MAIN_NODE_LEVEL):
+            return None  # this node has stored that configuration, but has not applied the entry that raised the level
         is_of_two = (of_ledger.solo or of_ledger.main) and of_ledger.voters <= ledger.active_members().keys()
         step = next_step(
             me.node_id,

@@ -21,6 +21,7 @@ from consensus.raft.messages import Configuration, LogEntry, ReplicaMark, Snapsh
 from consensus.replica.group_effects import PeerFact, PeerFacts, StateMachine
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
+from mesh.levels import GATE
 from mesh.names import NodeId
 from mesh.versioned import Codec
 
@@ -171,7 +172,7 @@ class GroupState:
             self.checks += 1
         else:
             self._batch.begin(self.part)
-        return self.part.run(entry.payload, context)
+        return GATE.lifted(self.part.run, entry.payload, context)
 
     def _run_own(self, payload: bytes, context: Context) -> Result:
         try:

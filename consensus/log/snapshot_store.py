@@ -26,6 +26,7 @@ from consensus.log.disk import Disk, NoSpace
 from consensus.raft.messages import RAFT, Configuration, SnapshotMeta
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, UpgradeNeeded
+from mesh.levels import GATE
 from mesh.security.aes import LightGcm
 
 SUFFIX = ".snapshot"
@@ -154,7 +155,7 @@ class SnapshotStore:
 
     def _encrypt(self, group: int, meta: SnapshotMeta, payload: bytes) -> Iterator[bytes]:
         salt = self._random_bytes(16)
-        configuration = RAFT.encode(meta.configuration)
+        configuration = GATE.lifted(RAFT.encode, meta.configuration)
         header = _HEADER.pack(
             _MAGIC, _FORMAT, 0, group, meta.index, meta.term, len(payload), len(configuration) + _TAG_BYTES, salt
         )

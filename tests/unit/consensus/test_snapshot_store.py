@@ -9,8 +9,9 @@ import pytest
 
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.snapshot_store import CHUNK_BYTES, SnapshotName, SnapshotStore
-from consensus.raft.messages import SnapshotMeta, configuration_of
+from consensus.raft.messages import Configuration, SnapshotMeta, configuration_of
 from mesh.errors import DamagedError
+from mesh.levels import GATE, MINIMUM_LEVEL
 from mesh.names import NodeId
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 
@@ -105,3 +106,13 @@ def test_power_cut_at_every_operation_leaves_the_old_one_or_the_new_one() -> Non
             pass
         found = store_on(disk.crash(rng)).newest(0, covering=5)
         assert found in ([(meta(9), b"nine")] if acknowledged else [(meta(9), b"nine"), (meta(5), b"five")])
+
+
+def test_a_node_that_has_missed_the_rise_of_the_level_can_save_the_snapshot_of_a_peer(monkeypatch) -> None:
+    monkeypatch.setattr(GATE, "_read_level", lambda: MINIMUM_LEVEL)
+    voters = frozenset({NodeId("a"), NodeId("b")})
+    with_main_node = SnapshotMeta(7, 1, Configuration(voters, frozenset(), frozenset(), main=NodeId("a")))
+    store = store_on(MemoryDisk())
+    store.save(0, with_main_node, b"state")
+    assert store.newest(0, covering=0) == (with_main_node, b"state")
+    assert not GATE.allows(MINIMUM_LEVEL + 1)

@@ -11,8 +11,9 @@ from consensus.groups.directory import GroupRecord
 from consensus.groups.state import SESSIONS_PER_NODE_MAX, Enrol, GroupState, KeyFloor, enrolled, for_group, genesis
 from consensus.ledger.ledger_entries import LEDGER, Done, Entry, ForPart, OpenSession, Proposal, RemoveApp, Result
 from mesh.errors import DamagedError, UpgradeNeeded
+from mesh.levels import GATE, MINIMUM_LEVEL
 from mesh.names import NodeId
-from storage.index.index_entries import FILES, MakeBucket
+from storage.index.index_entries import FILES, ChangeBucket, MakeBucket
 from storage.index.index_rules import part_of
 from storage.index.index_tables import open_index
 
@@ -113,3 +114,11 @@ def test_a_snapshot_has_all_but_the_file(script: Script, tmp_path: Path) -> None
     with pytest.raises(DamagedError):
         copy.state.check(script.state.snapshot()[:-1])
     copy.part.close_file()
+
+
+def test_an_entry_of_the_next_level_is_applied_while_the_cluster_state_lags(script: Script, monkeypatch) -> None:
+    session = script.session()
+    assert script.say(bucket("photos"), session, 1) == ""
+    change = ForPart(PART, FILES.encode(ChangeBucket("photos", min_copies=1)))
+    monkeypatch.setattr(GATE, "_read_level", lambda: MINIMUM_LEVEL)
+    assert script.say(change, session, 2) == ""

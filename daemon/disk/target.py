@@ -109,7 +109,7 @@ def _check_empty(path: Path) -> None:
     if names := sorted(each.name for each in path.iterdir() if each.name not in IGNORED):
         refuse(path, f"it is not empty: it contains {names[0]!r}", f"name a new folder, such as {path / 'freecloud'}")
     if path.stat().st_uid != os.geteuid():
-        hint = f"name a new folder in it, or run `sudo chown {os.geteuid()} {path}`"
+        hint = f"run `sudo chown {os.geteuid()} {path}`"
         refuse(path, "it belongs to another user than the node's", hint)
 
 

@@ -116,6 +116,8 @@ def test_the_owner_chooses_the_main_node_or_the_waiting(mesh: Cluster) -> None:
     first.destroy()
     data.check([second])
     assert "while it is away" in second.run("nodes", "main", "n1").err
+    assert "cannot make writes wait for n1 while it is away" in second.run("nodes", "main", "--wait-for-both").err
+    assert "the main node is n2, alone until n1 is back" in ok(second, "nodes", "main").out
     start([first])
     wait_for_main(mesh, "n2")
     assert "writes wait for both" in ok(first, "nodes", "main", "--wait-for-both").out

@@ -34,6 +34,13 @@ async def set_main_node(call: Call) -> MainNode:
         raise RefusedError(
             f"cannot make {member.name} the main node while it is away", hint="start it first", code="member.away"
         )
+    pair = ledger.pair
+    if body.get("wait_for_both") and pair is not None and pair.second not in live_members(services):
+        # The main node would stay the only voter, and acknowledge writes with one copy.
+        second = ledger.state.members[pair.second].name
+        raise RefusedError(
+            f"cannot make writes wait for {second} while it is away", hint="start it first", code="member.away"
+        )
     entry = SetMainNode(None if member is None else member.node_id, body.get("wait_for_both"))
     committed = await ledger.propose(entry, deadline=deadline)
     await ledger.wait_index(committed.index, deadline=deadline)

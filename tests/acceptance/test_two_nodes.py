@@ -1,5 +1,7 @@
 """A mesh of two real nodes at default timing: the main node continues alone, and a planned stop costs no write."""
 
+# ruff: noqa: S608
+
 from __future__ import annotations
 
 import signal

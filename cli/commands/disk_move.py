@@ -74,7 +74,8 @@ def _move_running(home: Home, options: argparse.Namespace, progress: output.Prog
     from cli.service.installation import other_service_of
     from cli.service.processes import Daemon
 
-    client, stop_first = client_of(options), "stop it with `freecloud down`, and repeat the command"
+    client = client_of(options, tell_age=False)  # the node briefly has no leader while it restarts
+    stop_first = "stop it with `freecloud down`, and repeat the command"
     if options.accept:
         raise RefusedError("cannot use --accept while the node is running", hint=stop_first)
     try:

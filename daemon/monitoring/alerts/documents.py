@@ -19,6 +19,7 @@ from daemon.monitoring.alerts.alerter import progress_of
 from daemon.monitoring.alerts.causes import reporting_node
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
+from scheduler.postgres.health import NO_STANDBY, SEE_STATUS
 
 _STATES: dict[int, Literal["sent", "dropped"]] = {
     ledger_alerts.OPENING_DROPPED: "dropped",
@@ -80,13 +81,20 @@ def _alert_documents(core: NodeCore, alerts: AlertService, exports: Exports, *, 
     for record, document in zip(shown, documents, strict=True):
         if monitor is None or record.resolved_ms:
             continue
-        timers = monitor.alerter.timers
-        if (current := timers.latest.found.get(record.key)) is not None:
-            document["summary"], document["hint"] = current.summary, current.hint
-        elif timers.is_clearing(record.key):
-            document["state"] = "clearing"
+        _update(document, monitor.alerter.timers)
         document["hint"] = _hint_without_reporter(core, record) or document["hint"]
     return documents
+
+
+def _update(document: Alert, timers: findings.Timers) -> None:
+    """Bring the texts of an open alert, which were recorded when it opened, up to date."""
+    key = document["code"], document["subject"]
+    if (current := timers.latest.found.get(key)) is not None:
+        document["summary"], document["hint"] = current.summary, current.hint
+    elif timers.is_clearing(key):
+        document["state"] = "clearing"
+    elif document["code"] == NO_STANDBY:  # the node that it advised replacing may have the primary by now
+        document["hint"] = f"this node cannot check whether that is still so; {SEE_STATUS}"
 
 
 def _hint_without_reporter(core: NodeCore, record: AlertRecord) -> str:

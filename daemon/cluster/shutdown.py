@@ -143,9 +143,11 @@ class Shutdown:
         """Make the other node of two the only voter of every Raft group, so that it need not wait for this one."""
         ledger, me = self._ledger, self._ledger.node_id
         pair = ledger.pair
-        if pair is None or pair.is_alone or ledger.leader is None or me not in (pair.main, pair.second):
+        if pair is None or pair.is_alone or me not in (pair.main, pair.second):
             return
         other = pair.second if pair.main == me else pair.main
+        if ledger.leader is None and other not in ledger.quorum().reached:
+            return  # otherwise the proposal waits for the election
         deadline = deadline_in(LEAVE_PAIR_S)
         try:
             await ledger.propose(MarkLeaving(self._boot_counter), deadline=deadline)

@@ -13,6 +13,7 @@ from types import MappingProxyType
 from consensus.ledger.features.packages import LockedFile, PackageLock, is_valid
 from consensus.ledger.features.postgres_records import (
     LEVEL,
+    PAIR_LEVEL,
     PART,
     POSTGRES,
     STAR_LEVEL,
@@ -173,7 +174,9 @@ class PostgresState:
         member = replace(change.member, index=context.index)
         if change.origin is Origin.EXISTING:
             kept = (each for each in self.retired if each.keep is not Keep.NO)
-            copies = {(each.id, each.node) for each in server.copies} | {(each.id, each.node) for each in kept}
+            # Only its node knows whether a joiner's copy is complete.
+            members = server.members if self._facts().founded.feature_level >= PAIR_LEVEL else server.copies
+            copies = {(each.id, each.node) for each in members} | {(each.id, each.node) for each in kept}
             if (member.id, member.node) not in copies or self._facts().active(member.node) is None:
                 return missing("that copy of the PostgreSQL server does not exist")
             if server.origin is not Origin.EXISTING and member.id == server.primary.id:
@@ -183,7 +186,7 @@ class PostgresState:
         self.retired = tuple(each for each in self.retired if each.id != member.id)
         self._keep(Keep.UNTIL_IN_SYNC, Keep.ALWAYS)
         self._retire((each for each in server.copies if each.id != member.id), Keep.ALWAYS, context)
-        self._retire(server.members[len(server.copies) :], Keep.NO, context)
+        self._retire((each for each in server.members[len(server.copies) :] if each.id != member.id), Keep.NO, context)
         self.server = replace(
             server,
             chain=(member,),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 
-from consensus.ledger.features.postgres_records import ForceRecovery, Keep, Member, Origin, Server
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, ForceRecovery, Keep, Member, Origin, Server
 from daemon.api.cluster.takeover import answers
 from daemon.api.services import Services
 from daemon.api.takeover.files import system_objects
@@ -21,6 +21,7 @@ from daemon.postgres.messages import Inspect
 from daemon.postgres.progress import until_confirmed, wait_for
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError
+from mesh.levels import GATE
 from scheduler.postgres import archive
 from scheduler.postgres.archive import Replay
 from scheduler.postgres.health import RECOVER, SEE_STATUS
@@ -74,7 +75,8 @@ async def _best_copy(services: Services, server: Server) -> tuple[WalEnd, Member
     found = await inspect_here(services.postgres.node.context, Inspect(0))
     ends = {id_: (timeline, position) for id_, timeline, position in found.wal_ends}
     former = [Member(e.id, e.node) for e in services.ledger.state.postgres.retired if e.keep is Keep.UNTIL_IN_SYNC]
-    usable = [each for each in (*server.copies, *former) if ends.get(each.id, UNKNOWN_END) != UNKNOWN_END]
+    members = server.members if GATE.allows(PAIR_LEVEL) else server.copies  # a joiner may be complete by now
+    usable = [each for each in (*members, *former) if ends.get(each.id, UNKNOWN_END) != UNKNOWN_END]
     best = max(usable, key=lambda each: (each in server.chain, ends[each.id]), default=None)
     return UNKNOWN_END if best is None else ends[best.id], best
 

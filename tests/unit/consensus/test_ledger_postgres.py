@@ -10,6 +10,7 @@ from consensus.ledger.features import postgres as ledger_postgres
 from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.features.postgres_records import (
     LEVEL,
+    PAIR_LEVEL,
     PART,
     STAR_LEVEL,
     BeginDatabase,
@@ -37,7 +38,7 @@ from mesh.errors import DamagedError
 from tests.unit.consensus.test_ledger_state import Script, code, member
 
 PLATFORM, SERVER = "linux-64", "5" * 16
-NODES = {letter: replace(member(number), feature_level=STAR_LEVEL) for number, letter in enumerate("abcd", 1)}
+NODES = {letter: replace(member(number), feature_level=PAIR_LEVEL) for number, letter in enumerate("abcd", 1)}
 
 
 def files(version):
@@ -294,3 +295,9 @@ def test_invalid_entries_and_snapshots_are_refused():
     assert restored.postgres.server == mesh.state.server
     with pytest.raises(DamagedError):
         restored.postgres.check(b"?")
+
+
+def test_a_recovery_can_continue_from_a_copy_that_was_not_admitted_yet():
+    mesh = Mesh("a", level=PAIR_LEVEL)
+    assert mesh.step(Step.COPY, "b") == mesh.recover("b") == mesh.confirm() == "done"
+    assert (mesh.chain, mesh.retired) == ("b", {"a": Keep.ALWAYS})

@@ -88,7 +88,8 @@ def fenced_error(event: Fenced) -> FencedError:
             "this node has stopped, because it has acknowledged changes that the main node has lost",
             why=f"{event.why}; this node's data is unchanged",
             hint="to continue from this node's data, stop the main node, start this one and run `freecloud recover` "
-            "here; to give that data up, run `freecloud nodes replace` with this node's name on the main node",
+            "here, or `freecloud nodes replace` if this node has a quorum by itself; to give that data up, run "
+            "`freecloud nodes replace` with this node's name on the main node",
             code=NEWER,
         )
     if event.is_replaced:

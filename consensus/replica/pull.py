@@ -47,6 +47,9 @@ GAP = "fenced.gap"
 NEWER = "fenced.newer"
 """Error code: the requester has committed entries that a main node lost in a rollback, before it continued alone."""
 
+PAST_THE_END = 2**53
+"""A pull from this index returns the peer's position and no entries."""
+
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.1, 2.0
 SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 

@@ -21,6 +21,7 @@ from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.clone_checks import mark_of
 from consensus.ledger.duty_loop import DutyLoop
+from consensus.ledger.fork_check import watch_for_fork
 from consensus.ledger.leader_duties import KeyMaker
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import RealDisk
@@ -372,6 +373,7 @@ class Node:
         nursery.start_soon(self._ledger_sync.keep_mesh_file)
         nursery.start_soon(self._registration.run, self._ledger, self._change_signal, self._stop_with)
         nursery.start_soon(self._duties.run)
+        nursery.start_soon(watch_for_fork, self._ledger, self._peers, self._change_signal.reader())
         await nursery.start(self._groups.run)
         nursery.start_soon(self._group_recovery.run)
 

@@ -24,7 +24,7 @@ from consensus.ledger.records import MemberStatus
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group_effects import GroupStatus
 from consensus.replica.host_pulls import PULL_LOG
-from consensus.replica.pull import STALE_S, PullRequest
+from consensus.replica.pull import PAST_THE_END, STALE_S, PullRequest
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -40,9 +40,6 @@ from storage.replication.placement import (
 
 REQUEST_S = 1.0
 """Time limit for one node to report how far it has applied a log."""
-
-PAST_THE_END = 2**53
-"""A pull from this index returns the peer's position and no entries."""
 
 Log = Ledger | HostedGroup
 

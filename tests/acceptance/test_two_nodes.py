@@ -7,6 +7,7 @@ from __future__ import annotations
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -152,14 +153,29 @@ def test_two_nodes_grow_to_three_and_shrink_again(mesh: Cluster) -> None:
     data.check([second])
 
 
+def take_snapshot(node: Daemon) -> dict[Path, bytes]:
+    node.signal_daemon(signal.SIGSTOP)
+    snapshot = {path: path.read_bytes() for path in node.home.rglob("*") if path.is_file()}
+    node.signal_daemon(signal.SIGCONT)
+    return snapshot
+
+
+def roll_back(node: Daemon, snapshot: dict[Path, bytes]) -> None:
+    for path in [path for path in node.home.rglob("*") if path.is_file()]:  # in place, like a snapshot of the disk
+        if path not in snapshot:
+            path.unlink()
+        elif path.read_bytes() != snapshot[path]:
+            with path.open("r+b") as file:
+                file.write(snapshot[path])
+                file.truncate()
+
+
 @pytest.mark.nightly
 def test_a_second_node_keeps_the_rows_that_a_rolled_back_main_node_has_lost(mesh: Cluster) -> None:
     first, second = mesh.start(2)
     execute(first, "CREATE TABLE notes (id int PRIMARY KEY)")
     mesh.wait_applied()
-    first.signal_daemon(signal.SIGSTOP)
-    snapshot = {path: path.read_bytes() for path in first.home.rglob("*") if path.is_file()}
-    first.signal_daemon(signal.SIGCONT)
+    snapshot = take_snapshot(first)
     wait_for_main(mesh, "n1")
     for number in range(20):
         execute(first, f"INSERT INTO notes VALUES ({number})")
@@ -167,13 +183,7 @@ def test_a_second_node_keeps_the_rows_that_a_rolled_back_main_node_has_lost(mesh
     first.destroy()
     second.signal_daemon(signal.SIGTERM)
     wait_until("n2 has stopped", lambda: second.pid is None)
-    for path in [path for path in first.home.rglob("*") if path.is_file()]:  # in place, like a snapshot of the disk
-        if path not in snapshot:
-            path.unlink()
-        elif path.read_bytes() != snapshot[path]:
-            with path.open("r+b") as file:
-                file.write(snapshot[path])
-                file.truncate()
+    roll_back(first, snapshot)
     start([first])
     assert execute(first, "SELECT count(*) FROM notes") == (0,)
     second.up()
@@ -185,3 +195,28 @@ def test_a_second_node_keeps_the_rows_that_a_rolled_back_main_node_has_lost(mesh
     start([second])
     ok(second, "recover", "--yes", mesh_id)
     assert execute(second, "SELECT count(*) FROM notes") == (20,)
+
+
+@pytest.mark.nightly
+def test_two_nodes_do_not_both_stay_alone_after_a_planned_stop_and_a_rollback(mesh: Cluster) -> None:
+    first, second = mesh.start(2)
+    execute(first, "CREATE TABLE notes (id int PRIMARY KEY)")
+    wait_for_main(mesh, "n1")
+    snapshot = take_snapshot(first)
+    execute(first, "INSERT INTO notes VALUES (0)")  # the pause may have caused an election
+    wait_for_main(mesh, "n1")
+    first.signal_daemon(signal.SIGTERM)
+    wait_until("n1 has stopped", lambda: first.pid is None)
+    execute(second, "INSERT INTO notes VALUES (1)")
+    second.signal_daemon(signal.SIGSTOP)  # as if the network were down when n1 starts
+    roll_back(first, snapshot)
+    start([first])
+    execute(first, "INSERT INTO notes VALUES (2)")
+    second.signal_daemon(signal.SIGCONT)
+    wait_until("n2 stops", lambda: second.pid is None)
+    assert "changes that the main node has lost" in Home(second.home).daemon_log.read_text()
+    assert "n2 has stopped" in wait_until("the alert opens", lambda: alerts(first).get("newer-data"))
+    first.destroy()
+    start([second])
+    ok(second, "nodes", "replace", "n1", "--yes")
+    assert execute(second, "SELECT sum(id) FROM notes") == (1,)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import io
 import struct
 from contextlib import suppress
@@ -33,6 +34,10 @@ PARSERS = {
 def parse(raw: bytes) -> None:
     end = wal.end_of_segment(segment_name(1, 1), io.BytesIO(raw.ljust(wal.PAGE_BYTES, b"\0")).read)
     assert end == 0 or SEGMENT_BYTES < end <= SEGMENT_BYTES + max(len(raw), wal.PAGE_BYTES)
+    if end:
+        name, padded = segment_name(1, 1), raw.ljust(wal.PAGE_BYTES, b"\0")
+        length = wal.received_bytes(name, io.BytesIO(padded).read)
+        assert wal.digest_of(name, length, io.BytesIO(padded).read).digest == hashlib.sha256(padded[:length]).digest()
     updates = StatusUpdates()
     assert not updates.is_needless(0.0, raw)
     assert not updates.is_needless(0.1, raw) or raw.startswith(UPDATE[:6])

@@ -8,10 +8,9 @@ from dataclasses import field
 
 import trio
 
-from daemon.api.replacement.copies import SYSTEM_BUCKETS
 from daemon.api.replacement.plan import NAMED_MAX
 from daemon.api.services import Services
-from daemon.cluster.system_objects import SystemObjects
+from daemon.cluster.system_objects import SYSTEM_BUCKETS, SystemObjects
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from storage.index.index_buckets import BucketFacts

@@ -168,6 +168,9 @@ def test_the_second_takes_over_and_the_old_main_node_sets_its_later_writes_aside
         folder = check_rejoined(mesh, main, second)
         for node in mesh.nodes:
             check(node, [1, 2, 4], notes=[1, 4])
+        folder = folder.rename(mesh.folder / "saved")
+        wait_until("the folder is forgotten", lambda: "has set aside changes" not in said_by_status(second))
+        assert "has set aside its former copy of PostgreSQL" in said_by_status(main)
         mesh.stop()
         assert read_set_aside(mesh, main, folder) == {"sql": [1, 2, 3], "files": [1, 2, 3]}
 

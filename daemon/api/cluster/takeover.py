@@ -72,17 +72,16 @@ def status_warnings(services: Services) -> Iterator[str]:
         )
     for node, member in state.active_members().items():
         record = observed(services, node).record
-        if record is None or SET_ASIDE not in record.conditions:
-            continue
-        if node != me:
+        if node != me and record is not None and SET_ASIDE in record.conditions:
             yield f"{member.name} has set aside changes that a takeover gave up; `freecloud status` there says where"
-            continue
-        for copy in state.postgres.retired:
-            if copy.node == me and copy.keep is Keep.ALWAYS:
-                yield (
-                    f"this node has set aside its former copy of PostgreSQL in {services.home.postgres / copy.id}; "
-                    f"delete it with `freecloud db postgres discard {copy.id}`"
-                )
+    if other_of_two(state, me) is None:
+        return
+    for copy in state.postgres.retired:
+        if copy.node == me and copy.keep is Keep.ALWAYS and not copy.reason:  # one with a reason has its own warning
+            yield (
+                f"this node has set aside its former copy of PostgreSQL in {services.home.postgres / copy.id}; "
+                f"delete it with `freecloud db postgres discard {copy.id}`"
+            )
 
 
 _handler = partial(LazyHandler, "daemon.api.takeover.handlers")

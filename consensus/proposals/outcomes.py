@@ -41,12 +41,9 @@ class Quorum:
             return ", ".join(sorted(members[each].name if each in members else each for each in node_ids))
 
         silent = names(set(self.voters) - set(self.reached))
-        others = f"; no response from {silent}" if silent else ""
+        details = "; ".join(filter(None, (names(self.reached), f"no response from {silent}" if silent else "")))
         leaderless = ", but no leader is elected" if len(self.reached) >= self.needed and not self.has_leader else ""
-        return (
-            f"{len(self.reached)} of {len(self.voters)} voters reached ({names(self.reached)}{others}), "
-            f"{self.needed} needed{leaderless}"
-        )
+        return f"{len(self.reached)} of {len(self.voters)} voters reached ({details}), {self.needed} needed{leaderless}"
 
 
 def committed(outcome: Outcome, quorum: Callable[[], str]) -> Committed:

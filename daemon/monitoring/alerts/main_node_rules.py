@@ -22,7 +22,7 @@ def main_node_problems(state: LedgerState, pair: Pair | None, live: Collection[N
                 f"there; to give that data up, run `freecloud nodes replace {name}`"
             )
             found.append(Finding(NEWER_DATA, name, CRITICAL, summary, hint, AT_ONCE))
-    if pair is not None and pair.is_alone:
+    if pair is not None and pair.is_alone and pair.main in live:
         main, second = state.members[pair.main].name, state.members[pair.second].name
         summary = f"writes have one copy, because {main} continues without {second}"
         if pair.second in live:

@@ -32,6 +32,7 @@ def test_a_quorum_without_a_leader_does_not_contradict_itself() -> None:
     one, two = NodeId("a"), NodeId("b")
     assert Quorum((one,), (one,), False, False).text({}).endswith("1 needed, but no leader is elected")
     assert Quorum((one, two), (one,), False, False).text({}).endswith("no response from b), 2 needed")
+    assert Quorum((two,), (), False, False).text({}) == "0 of 1 voters reached (no response from b), 1 needed"
 
 
 def test_a_full_disk_is_blamed_for_a_failed_read_only_if_enough_voters_answer() -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_retiring
 from consensus.raft.messages import Configuration
 from consensus.raft.solo import MAIN_NODE_LEVEL
@@ -69,22 +68,17 @@ def choose_main(
         return None
     if not had_main and _other_nodes(state, voters):
         return None  # a mesh of three with one node down
-    staying = [node for node in voters if is_staying(state.members[node])]
+    staying = [node for node in voters if state.members[node].is_staying]
     may_move = is_steady and not any(_is_copying_postgres(state, node) for node in voters - {holder})
     if holder in voters and (not staying or (holder in staying and not may_move)):
         return holder
     return preferred_main(state, staying or voters)
 
 
-def is_staying(member: Member) -> bool:
-    """Check whether a member is always-on, and neither drained nor about to stop."""
-    return member.is_always_on and member.status is MemberStatus.ACTIVE and not member.is_leaving
-
-
 def should_lead(state: LedgerState, main: NodeId | None, leader: NodeId) -> bool:
     """Check whether a group's main node should take over from its present leader."""
     member = None if main is None else state.members.get(main)
-    return member is not None and main != leader and is_staying(member)
+    return member is not None and main != leader and member.is_staying
 
 
 def _is_copying_postgres(state: LedgerState, node: NodeId) -> bool:

@@ -75,6 +75,11 @@ class Member:
         """Whether the mesh relies on this node for votes and for the copies that a write needs."""
         return self.trusted and self.may_vote
 
+    @property
+    def is_staying(self) -> bool:
+        """Whether this node is always-on, and neither drained nor about to stop."""
+        return self.is_always_on and self.status is MemberStatus.ACTIVE and not self.is_leaving
+
 
 @dataclass(frozen=True, slots=True)
 class HostedNode:

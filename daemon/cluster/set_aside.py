@@ -59,6 +59,11 @@ def _duplicate(source: Path, target: Path) -> None:
             _duplicate(path, target / path.name)
 
 
+def on_data_disk(folder: Path) -> list[Path]:
+    """List the parts of a set-aside folder that are on a data disk, where a later move leaves them."""
+    return sorted({path.readlink().parent for path in folder.iterdir() if path.is_symlink()})
+
+
 def set_aside_folders(home: Home) -> list[Path]:
     """List these folders, oldest first. One without a Raft log is from an attempt that a crash has cut short."""
     return sorted(log.parent for log in home.lost_and_found.glob(f"*{SUFFIX}/{home.log.name}"))

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_entries import MarkLeaving
-from consensus.ledger.main_node import is_staying
 from daemon.base.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
 from mesh.errors import FreecloudError
@@ -151,7 +150,7 @@ class Shutdown:
         deadline = deadline_in(LEAVE_PAIR_S)
         try:
             await ledger.propose(MarkLeaving(self._boot_counter), deadline=deadline)
-            while self._is_voter() and is_staying(ledger.state.members[other]):
+            while self._is_voter() and ledger.state.members[other].is_staying:
                 await self._index_groups.wait_change(deadline, "the other node did not take over in time")
         except FreecloudError as error:
             self._note("leader.not-handed-over", str(error))

@@ -24,6 +24,7 @@ import trio
 
 from daemon.base.children import spawn
 from daemon.cluster.level_hold import read_hold
+from daemon.cluster.set_aside import SUFFIX
 from daemon.config.data_record import (
     INCOMING,
     MARKER,
@@ -225,6 +226,8 @@ async def _delete(home: Home, directory: Directory) -> str:
             Home(folder).reserve.unlink(missing_ok=True)
             (folder / MARKER).unlink()
             sync_folder(folder)
+    if kept := ", ".join(sorted(map(str, folder.glob(f"*{SUFFIX}")))):
+        return f"the files that were set aside after a takeover were not moved, and are still in {kept}"
     return ""
 
 

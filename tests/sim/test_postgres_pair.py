@@ -18,9 +18,9 @@ from tests.tiers import simulator_seeds
 FAULTY_S = 400
 
 
-def settled(size=2, rules=None):
+def settled(size=2, rules=None, seed=0):
     """Return a healthy world, with its main node and its second one."""
-    world = PairWorld(0, size, rules)
+    world = PairWorld(seed, size, rules)
     world.is_faulty = False
     world.run(60)
     return world, *world.nodes[:2]
@@ -88,13 +88,16 @@ def test_the_primary_goes_on_alone_and_the_second_catches_up_with_its_files(faul
     assert (world.server.standby, world.steps[Step.COPY], world.steps[Step.DETACH]) == (chain[1], copies, 1)
 
 
-def test_a_copy_that_is_behind_is_not_promoted():
+def test_a_copy_that_is_behind_gets_no_main_role_and_is_not_promoted_even_with_it(monkeypatch):
     world, main, second = settled()
     second.until["cut"] = world.now + 20
     world.run(15)
     main.until["frozen"], promotions = inf, world.steps[Step.PROMOTE]
     world.set_mesh(main_node=second.id)
-    world.run(200)
+    world.run(100)
+    assert world.pair.main == main.id
+    monkeypatch.setattr("consensus.ledger.main_node._is_copying_postgres", lambda state, node: False)
+    world.run(100)
     assert world.pair.main == second.id and world.steps[Step.PROMOTE] == promotions
 
 
@@ -199,10 +202,30 @@ def test_the_simulation_notices_a_replica_that_streams_without_comparing_its_wal
     [
         pytest.param(Rules(lease_minds_main_node=False), "old rows", id="lease of two voters"),
         pytest.param(Rules(lease_minds_uncommitted_main=False), "old rows", id="unnoticed change of the main node"),
-        pytest.param(Rules(alone_needs_entry=False), "lost|old rows", id="alone without an entry"),
     ],
 )
 def test_the_simulation_notices_a_missing_safeguard(rules, failure):
     with pytest.raises(AssertionError, match=failure):
         for seed in range(2000):
             PairWorld(seed, rules=rules).run(FAULTY_S)
+
+
+def lose_the_primary_just_after_the_second(rules, seed):
+    """Freeze the primary between the main node's going alone and PostgreSQL's, and bring the second node back."""
+    world, main, second = settled(rules=rules, seed=seed)
+    second.until["cut"] = inf
+    world.poll_and_plan = lambda: None  # the leader is slow to plan
+    world.run(10)
+    assert world.pair.is_alone
+    del world.poll_and_plan
+    main.until["frozen"], second.until["cut"] = inf, 0
+    world.set_mesh(main_node=second.id)
+    world.run(200)
+
+
+def test_the_simulation_notices_a_primary_that_goes_on_alone_without_an_entry():
+    for seed in range(10):
+        lose_the_primary_just_after_the_second(Rules(), seed)
+    with pytest.raises(AssertionError, match=r"lost|old rows"):
+        for seed in range(10):
+            lose_the_primary_just_after_the_second(Rules(alone_needs_entry=False), seed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.ledger.ledger_entries import SetMainNode
-from consensus.ledger.main_node import is_staying, preferred_main, uses_main_node
+from consensus.ledger.main_node import preferred_main, uses_main_node
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -56,7 +56,7 @@ def main_node_document(services: Services) -> MainNode:
     wanted = preferred if uses_main_node(state) else None
     groups = [ledger.configuration, *(hosted.group.configuration for hosted in services.groups.hosted.values())]
     are_both_voting = len(ledger.configuration.voters) == 2 == len(nodes)
-    can_move = are_both_voting and all(is_staying(members[node]) for node in nodes)
+    can_move = are_both_voting and all(members[node].is_staying for node in nodes)
     return {
         "main": None if pair is None else members[pair.main].name,
         "second": None if pair is None else members[pair.second].name,

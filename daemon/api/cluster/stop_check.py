@@ -9,7 +9,7 @@ import trio
 
 from consensus.groups.placement import desired_voters
 from consensus.groups.recovery import POSITIONS, GroupPositionsRequest
-from consensus.ledger.main_node import Pair, is_staying
+from consensus.ledger.main_node import Pair
 from consensus.ledger.voters import is_eligible, voter_count
 from consensus.raft.messages import Configuration
 from consensus.raft.quorum import can_continue, is_quorum
@@ -105,7 +105,7 @@ def _check_pair(services: Services, report: StopReport, pair: Pair) -> None:
         services.ledger.configuration,
         *(hosted.group.configuration for hosted in services.groups.hosted.values()),
     ]
-    if other not in report.present or not is_staying(services.ledger.state.members[other]):
+    if other not in report.present or not services.ledger.state.members[other].is_staying:
         report.needs("quorum", "without this node the mesh would take no writes", [other])
     elif any(each.is_joint or other not in each.voters for each in groups):
         report.wait("quorum", f"{report.names([other])} is catching up")

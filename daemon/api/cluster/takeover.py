@@ -12,7 +12,7 @@ from consensus.ledger.records import Member
 from daemon.api.operations import LazyHandler, Operation
 from daemon.api.services import Services
 from daemon.cluster.member_status import observed
-from daemon.cluster.set_aside import SET_ASIDE, set_aside_folders
+from daemon.cluster.set_aside import SET_ASIDE, on_data_disk, set_aside_folders
 from daemon.cluster.sync_times import other_of_two
 from daemon.cluster.takeover_mark import TakeoverMark, active_mark
 from daemon.documents.recovery import Takeover, TakeoverPlan
@@ -66,9 +66,10 @@ def status_warnings(services: Services) -> Iterator[str]:
         name = state.members[mark.node].name
         yield f"the takeover from {name} has not finished; if it was interrupted, run `freecloud recover` again"
     for folder in set_aside_folders(services.home):
+        places = " and ".join(map(str, (folder, *on_data_disk(folder))))
         yield (
             f"this node has set aside its changes from before it learned of a takeover: the cluster state, SQL tables "
-            f"and files are in {folder}; delete that folder when you no longer need them"
+            f"and files are in {places}; delete them when you no longer need them"
         )
     for node, member in state.active_members().items():
         record = observed(services, node).record

@@ -71,7 +71,8 @@ def _main_node(world: World) -> tuple[str, ...]:
     """The node whose loss ends a mesh of two, if it runs; () in another mesh."""
     newest = max(host.epoch for host in world.hosts.values())
     for host in world.alive():
-        assert isinstance(host.process, Node)
+        if not isinstance(host.process, Node):
+            continue
         pair = pair_of(host.process.state, host.process.agreeing.group.configuration)
         if pair is not None and pair.main == node_id(host.name) and host.epoch == newest:
             return (host.name,)

@@ -213,7 +213,7 @@ class Indexes:
     def check_current(self, bucket_name: str = "") -> None:
         """Raise NoQuorumError if a copy without a quorum may have old files."""
         if self.may_have_missed_changes(bucket_name):
-            hint = "try another node, or read this copy with `freecloud storage download --stale` or `?stale=true`"
+            hint = "try another node; a listing or a download can use this copy with `--stale` or `?stale=true`"
             what = "this node cannot confirm that its copy of the files is current"
             raise NoQuorumError(what, why="it has no quorum", hint=hint)
 

@@ -69,7 +69,7 @@ async def choose_source(node: PostgresNode, health: Health, on: NodeId | None) -
     """Choose the data for a recovery. Raises RefusedError if there is none, or no node can run it."""
     context, server = node.context, health.server
     retired = context.core.ledger.state.postgres.retired
-    nodes = {each.node for each in server.copies} | {each.node for each in retired}
+    nodes = {each.node for each in server.members} | {each.node for each in retired}
     found = await inspect_all(context, node.watch.reachable(nodes))
     on_disk = {copy for each in found.values() for copy in each.copies}
     ends = {copy: (timeline, position) for each in found.values() for copy, timeline, position in each.wal_ends}

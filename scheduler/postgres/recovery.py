@@ -6,11 +6,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from types import MappingProxyType
 
-from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, Keep, Member, Origin, Retired
 from mesh.dataclass import dataclass
+from mesh.levels import GATE
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import State
+from scheduler.postgres.model import UNKNOWN_END, State
 
 WalEnds = Mapping[str, tuple[int, int]]
 
@@ -71,6 +72,10 @@ def sources(
         *(_of_member(health, each) for each in (*running, *starting)),
         *(_of_retired(health, each) for each in former if each.keep is Keep.UNTIL_IN_SYNC),
     ]
+    for joiner in health.server.members[len(health.server.copies) :]:
+        is_complete = wal_ends.get(joiner.id, UNKNOWN_END) != UNKNOWN_END
+        if is_complete and GATE.allows(PAIR_LEVEL):
+            current.append(_of_member(health, joiner))
     yield from _most_wal_first(current, wal_ends)
     # Timeline numbers repeat after a recovery, so only copies that were kept together can be compared.
     for _, kept in groupby((each for each in former if each.keep is Keep.ALWAYS), lambda each: each.since_ms):

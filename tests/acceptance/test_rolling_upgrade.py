@@ -1,4 +1,4 @@
-"""Three nodes of the last release are upgraded by hand, one at a time, while clients use them."""
+"""Nodes of the last release are upgraded by hand, one at a time, while clients use them."""
 
 from __future__ import annotations
 
@@ -12,15 +12,20 @@ import pytest
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.levels import MINIMUM_LEVEL
+from tests.acceptance.test_planned_stops import Data
 from tests.acceptance.test_released_mesh import mesh as mesh
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
+from tests.acceptance.test_two_nodes import wait_for_main
+from tests.e2e import managed_postgres
 from tests.e2e.bank_clients import connect
 from tests.e2e.cluster import Cluster, Daemon, freecloud, wait_until
 from tests.e2e.file_clients import BUCKETS, Filer
 from tests.e2e.inserter import Inserter
+from tests.e2e.managed_postgres import wait_for_copies
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
 from tests.old_versions import LAST_RELEASE, LAST_VERSION, RELEASED
+from tests.tools.postgres_mirror import mirror_environment
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
 
@@ -104,6 +109,33 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh,
     print(*failed, sep="\n")
     # The released daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
     assert not [str(shot) for shot in failed if shot.wish.method == "GET" and not shot.torn]
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["main-first", "second-first"])
+def test_two_upgraded_nodes_get_a_main_node_that_continues_alone(mesh, tmp_path, order):
+    use_released_version(mesh, tmp_path, LAST_RELEASE)
+    mesh.environment |= mirror_environment()
+    first, second = mesh.start(2)
+    assert second.run("db", "postgres", "create", "first").status == 0
+    wait_for_copies(mesh, 2)
+    data = Data(mesh.nodes)
+    with managed_postgres.connect(first) as session:
+        session.execute("CREATE TABLE notes AS SELECT 'old' AS body")
+    for node in mesh.nodes[::order]:
+        upgrade(node)
+        wait_for_copies(mesh, 2)
+        data.check(mesh.nodes)
+    wait_for_main(mesh, "n1")
+    wait_until("the primary is on the main node", lambda: wait_for_copies(mesh, 2)[0] is first, limit_s=180)
+    second.destroy()
+    data.check([first])
+    with managed_postgres.connect(first) as session:
+        session.execute("INSERT INTO notes VALUES ('new')")
+        assert session.execute("SELECT body FROM notes ORDER BY 1").fetchall() == [("new",), ("old",)]
+    assert second.up().status == 0
+    wait_for_main(mesh, "n1")
+    wait_for_copies(mesh, 2)
+    data.check(mesh.nodes)
 
 
 def test_a_database_backup_of_the_first_release_is_restored(mesh: Cluster, tmp_path: Path) -> None:

@@ -294,3 +294,33 @@ def test_a_refused_removal_can_be_forced(blank_page, busy_mesh):
     button(dialog, "Remove anyway").click()
     expect(page.locator("[data-node]")).to_have_count(2)
     assert [row["name"] for row in first.client.get("/v1/nodes")["nodes"]] == ["n1", "n3"]
+
+
+@pytest.mark.nightly
+def test_the_main_node_of_two_is_shown_and_chosen_and_a_bucket_allows_one_copy(blank_page, own_mesh):
+    page, (first, _) = blank_page, own_mesh.start(2)
+    sign_in(page, first)
+    visit(page, "/nodes")
+    badge = page.get_by_text("main", exact=True)
+    expect(page.get_by_role("row").filter(has=badge)).to_contain_text("n1")
+    page.get_by_role("button", name="Actions for n2").click()
+    page.get_by_role("menuitem", name="Make the main node").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("It is n1 now")
+    check_screen(page, "nodes-main")
+    dialog.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("row").filter(has=badge)).to_contain_text("n2")
+
+    page.get_by_role("button", name="Actions for n2").click()
+    page.get_by_role("menuitem", name="Make the main node").click()
+    dialog.get_by_role("checkbox").check()
+    dialog.get_by_role("button", name="Save").click()
+    expect(badge).to_have_count(0)
+    assert first.client.get("/v1/main-node")["wait_for_both"]
+
+    first.client.call("PUT", "/v1/buckets/photos")
+    visit(page, "/files/photos")
+    page.get_by_role("button", name="Copies").click()
+    check_screen(page, "files-copies")
+    dialog.get_by_role("button", name=re.compile("Allow")).click()
+    expect(page.get_by_text("One copy allowed")).to_be_visible()

@@ -243,6 +243,13 @@ def test_a_recovery_continues_from_the_copy_with_the_most_wal(changes, ends, ord
     assert "".join(each.member.id for each in found) == order
 
 
+@pytest.mark.parametrize(("ends", "order"), [({"b": (1, 90)}, "b"), ({"b": (0, 0)}, ""), ({}, "")])
+def test_a_recovery_uses_a_new_copy_that_was_not_admitted_only_if_it_is_complete(ends, order):
+    state = health(1, 2, silent="a")
+    state = Health(replace(state.server, joiner=Member("b", "b")), state.hosts, state.reports)
+    assert "".join(each.member.id for each in sources(state, (), {"b"}, ends)) == order
+
+
 def test_a_recovery_keeps_a_running_primary_and_compares_only_copies_that_were_kept_together():
     retired = [Retired(name, "d", Keep.ALWAYS, since_ms) for name, since_ms in (("x", 1), ("y", 2), ("z", 2))]
     ends = {"a": (1, 10), "b": (1, 11), "x": (9, 9), "y": (1, 8), "z": (1, 7)}

@@ -174,9 +174,13 @@ def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tm
     if words[0] in NEEDS_NO_DAEMON or words == ("auth", "meshes"):
         return
     home = tmp_path / "nowhere"
-    done = run_forked(*words, *arguments_of(parser, tmp_path), home=home, stdin="value\n", extra=NO_PROVIDERS)
+    moves_data = words == ("disk", "move")  # it also works while the node is stopped
+    arguments = [str(tmp_path / "data")] if moves_data else arguments_of(parser, tmp_path)
+    done = run_forked(*words, *arguments, home=home, stdin="value\n", extra=NO_PROVIDERS)
     if words in READS_ARCHIVES:
         one_line(done, 3, "nothing does not exist")
+    elif moves_data:
+        one_line(done, 3, f"no node in {home}", "freecloud up")
     else:
         one_line(done, 5, str(home), "freecloud up")
     assert not home.exists(), "who only asks makes no home"

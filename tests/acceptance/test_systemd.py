@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -178,6 +179,31 @@ def test_a_user_service_has_limits_and_returns_after_a_boot_without_the_memory_c
     assert "no cgroup limits on memory: the kernel has no memory controller; add cgroup_enable=memory" in note
     node.answer("greedy")
     vm.wait(f"grep -rq 'ended: .*memory' {node.home}/logs")  # the shim enforces the limit
+    assert node.show("NRestarts") == "0"
+
+
+def test_a_service_moves_to_a_data_disk_and_waits_for_it_after_a_boot(vm: Machine, tmp_path: Path) -> None:
+    subprocess.run(["mke2fs", "-q", "-t", "ext4", tmp_path / "second-disk", "2G"], check=True)
+    second_disk, mount = "ubd1=/scratch/second-disk", "mkdir -p /mnt/data; mount /dev/ubdb /mnt/data"
+    vm.power_off()
+    vm.boot(second_disk)
+    vm.sh(mount)
+    node = Node(vm, "/var/lib/freecloud")
+    node.sh("freecloud service install")
+    node.deploy()
+    node.sh("head -c 300000 /dev/urandom >/root/photo; freecloud storage upload /root/photo")
+    assert "service install" in node.sh("freecloud disk move /mnt/data/freecloud 2>&1")
+    node.sh("freecloud service install")
+    assert "mnt-data.mount" in node.show("After").split()
+    assert node.answer() and node.show("NRestarts") == "0"
+
+    vm.power_off()
+    vm.boot(second_disk)
+    vm.wait(f"freecloud status --home {node.home} 2>&1 | grep -q 'waiting for its data disk'")
+    assert node.show("ActiveState") == "active" and vm.sh("ls -A /mnt/data") == ""
+    vm.sh(mount)
+    assert node.answer()
+    node.sh("freecloud storage cat photo | cmp - /root/photo")
     assert node.show("NRestarts") == "0"
 
 

@@ -327,7 +327,7 @@ def test_completion_in_bash_offers_commands_verbs_flags_and_names(node: Daemon, 
         (
             ("nodes", ""),
             {"list", "show", "why", "remove", "drain", "label", "reach", "links", "wake", "add", "refresh", "--help"}
-            | {"set", "standalone", "keepalived", "replace"},
+            | {"set", "standalone", "keepalived", "replace", "main"},
         ),
         (("apps", "scale", "--rep"), {"--replicas"}),
         (("apps", "scale", ""), {"whereami", "--replicas", "--json", "--home", "--node", "--mesh", "--help"}),

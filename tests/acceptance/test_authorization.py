@@ -161,7 +161,7 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
         elif (operation.path, scope) == ("/v1/disk/move", "admin"):
             assert (answer.status, answer.problem["code"]) == (403, "disk.owner")
         elif (operation.method, operation.path) == ("GET", "/v1/takeover") and operation.scope in HOLDS[scope]:
-            assert (answer.status, answer.problem["code"]) == (403, "")
+            assert (answer.status, answer.problem["code"]) == (403, "recover.not-needed")
         elif (
             operation.path.startswith(
                 ("/v1/backup/state", "/v1/backup/bundles", "/v1/backup/blobs", "/v1/backup/restore")

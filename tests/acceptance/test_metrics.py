@@ -90,7 +90,9 @@ def test_a_query_returns_every_metric_and_groups_by_label(mesh: Cluster) -> None
 
     def all_measured() -> bool:
         return {key for key, values in query(first, since="5m").items() if set(values) != {None}} == {
-            (name,) for name in NAMES
+            (name,)
+            for name in NAMES
+            if not name.startswith("node_data_disk_")  # these nodes have none
         }
 
     wait_until("every metric has a value", all_measured)

@@ -64,7 +64,7 @@ def test_a_leader_becomes_part_time_and_the_other_node_works_while_it_sleeps(mes
     notices = server.join(mesh.token()).json["notices"]
     assert any("two always-on nodes" in text and "nodes set n2 --part-time" in text for text in notices)
     mesh.settle()
-    assert "no node; writes need n1, n2" in ok(server, "status").out
+    assert "n2; writes need n1" in ok(server, "status").out
     ok(laptop, "db", "query", "CREATE TABLE notes (id int)")
     laptop.client.call("PUT", f"/v1/buckets/{BUCKET}")
 

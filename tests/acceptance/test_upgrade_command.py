@@ -81,7 +81,7 @@ def test_a_local_and_a_remote_node_are_upgraded_with_their_commands_and_settings
         done = made.upgrade(next_build(wheel), QUICK, "--json")
         assert done.status == 0, done.err
         assert not misfits_printed("upgrade", done.out)
-        assert "n1: the mesh takes no writes until this node returns" in done.err  # from `health --can-stop`
+        assert "n1: writes have one copy, on n2, until this node returns" in done.err  # from `health --can-stop`
         assert (done.json["state"], done.json["feature_level"]) == ("finished", FEATURE_LEVEL + 1)
         assert (made.versions(), made.commands()) == ([NEW, NEW], [NEXT, NEXT])
         assert [node.status()["node"]["addresses"] for node in made.mesh.nodes] == addresses

@@ -90,6 +90,7 @@ def test_the_main_node_continues_alone_and_the_second_catches_up(mesh: Cluster) 
     wait_until("each file has two copies", lambda: not ok(first, "storage", "check", "--json").json["short"])
 
 
+@pytest.mark.nightly
 def test_each_node_stops_in_turn_and_the_first_gets_its_role_back(mesh: Cluster) -> None:
     data = filled(mesh, 2)
     first, second = mesh.nodes

@@ -13,13 +13,13 @@ pytestmark = pytest.mark.deadline(600)
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("seed", range(len(DISKS)))
+@pytest.mark.parametrize("seed", [0])
 def test_copies_go_where_there_is_room(seed: int) -> None:
     assert not run(seed)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(len(DISKS), 8 * len(DISKS)))
+@pytest.mark.parametrize("seed", range(1, 8 * len(DISKS)))
 def test_more_schedules(seed: int) -> None:
     assert not run(seed)
 

@@ -15,7 +15,6 @@ import time
 from pathlib import Path
 
 from bench.meshes import scratch
-from daemon.config.data_record import Phase, read_record
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from mesh.loop.linux_calls import sync_file_system
@@ -39,19 +38,21 @@ def _forget(tree: Path) -> None:
 
 
 def _time_move(node: Daemon, directory: Path) -> tuple[float, float]:
-    """Return the seconds of the whole move, and of the time in which the node did not serve."""
-    began, stopped = time.monotonic(), []
+    """Return the seconds of the whole move, and of the longest gap between two answers of the node."""
+    began = answered = time.monotonic()
+    stopped_s = 0.0
     with node.begin("disk", "move", str(directory)) as command:
         while command.poll() is None:
-            if read_record(Home(node.home)).phase not in (Phase.NONE, Phase.COPYING):
-                try:
-                    node.status()
-                except FreecloudError:
-                    stopped.append(time.monotonic())
+            try:
+                node.status()
+            except FreecloudError:
+                pass  # the next answer ends the gap
+            else:
+                stopped_s, answered = max(stopped_s, time.monotonic() - answered), time.monotonic()
             time.sleep(0.1)
         if command.returncode:
             raise SystemExit(command.communicate()[1])
-    return time.monotonic() - began, stopped[-1] - stopped[0]
+    return time.monotonic() - began, max(stopped_s, time.monotonic() - answered)
 
 
 def _compare(count: int, size_bytes: int) -> None:

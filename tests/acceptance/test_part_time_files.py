@@ -217,6 +217,13 @@ def test_a_node_without_a_quorum_serves_public_and_shared_files(tmp_path: Path) 
         ok(server, "storage", "public", "photos")
         link = ok(server, "storage", "share", "logo", "--bucket", "photos").strip()
         signed = s3_client(server, create_key(server, "photos"), retries={"total_max_attempts": 1})
+
+        def is_laid_out() -> bool:  # a later change of the layout would stay uncommitted, and might be a revocation
+            files = server.client.get("/v1/files")
+            return sum(each["partitions"] > 0 for each in files["holders"]) == 2 and not files["moving"]
+
+        wait_until("both nodes hold the files", is_laid_out)
+        mesh.wait_applied()
         with suspended(other):
             wait_until("the other node is down", lambda: mesh.alive(server) == 1)
             for url in (f"http://{server.addresses['s3']}/photos/logo", link):

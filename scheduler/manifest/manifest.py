@@ -55,6 +55,9 @@ INSTALLS_MAX = 8
 VOLUMES_MAX, CONTAINER_VOLUMES_MAX = 8, 32
 VOLUME_NAME = r"[a-z0-9]([a-z0-9-]{0,28}[a-z0-9])?"
 
+REPLICATE_BY_DEFAULT = False
+"""The meaning of a volume without the key `replicate`."""
+
 DATABASE = "database:"
 """What the secret with the database access of an app is called, and then by the app: no secret of a user's can be. It
 stands among a release's secrets."""
@@ -245,6 +248,14 @@ class VolumeSpec:
     is_merged: bool = added(31, False)  # `writes`: it holds only what the app wrote, beside the release's files
     is_found: bool = added(31, False)  # a node added it for data that it found; later releases inherit it
     sources: tuple[FormerVolume, ...] = added(31, ())  # it starts with their files
+    replicate: bool | None = added(31, None)  # None: not stated; read it through `wants_replication`
+
+    @property
+    def wants_replication(self) -> bool:
+        """Whether it is to be replicated where the mesh allows that. A `writes` volume never is."""
+        if self.is_merged:
+            return False
+        return REPLICATE_BY_DEFAULT if self.replicate is None else self.replicate
 
     @property
     def kind(self) -> str:

@@ -280,6 +280,7 @@ def _volume(volume: VolumeSpec) -> str:
         "snapshots": show_duration(volume.snapshot_s) if volume.snapshot_s else "off",
         "pause": "" if volume.pause else "false",
         "failover": show_duration(volume.failover_s) if volume.failover_s else "",
+        "replicate": "" if volume.replicate is None else _flag(volume.replicate),
     }
     return f"{volume.name}: {{{', '.join(f'{key}: {value}' for key, value in fields.items() if value)}}}"
 

@@ -22,7 +22,7 @@ from scheduler.manifest.volume_specs import hides, with_specs
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, describe, mistake
 
 KINDS = ("path", "file", "writes")
-KEYS = (*KINDS, "size", "snapshots", "pause", "failover")
+KEYS = (*KINDS, "size", "snapshots", "pause", "failover", "replicate")
 SNAPSHOT_S_MIN, SNAPSHOT_S_MAX = 10, 7 * 24 * 3600
 FAILOVER_S_MIN, FAILOVER_S_MAX = 30, 7 * 24 * 3600
 """The lower bound exceeds the time for which a replica with a lease can outlive its node's contact with the leader."""
@@ -90,9 +90,13 @@ def _volume(key: Scalar, node: Node, read_path: Callable[[Node, str], str]) -> V
         default,
         size_bytes=section.size_bytes("size", default.size_bytes, MIB, 1 << 44),
         snapshot_s=_interval(section, where, "snapshots", default.snapshot_s, SNAPSHOT_S_MIN, SNAPSHOT_S_MAX),
-        pause=_pause(section, where),
+        pause=_flag(section, where, "pause") is not False,
         failover_s=_interval(section, where, "failover", 0.0, FAILOVER_S_MIN, FAILOVER_S_MAX),
+        replicate=_flag(section, where, "replicate"),
     )
+    if volume.replicate and volume.is_merged:
+        what, why = f"{where} cannot be replicated", "the files of a `writes` volume are in the app's own folder"
+        raise mistake(section.node_of("replicate"), what, why=why, hint="use `path` or `file`, or remove `replicate`")
     if volume.failover_s and not volume.snapshot_s:
         what, why = f"{where}.failover needs snapshots", "the app continues from the last one"
         raise mistake(section.node_of("failover"), what, why=why, hint="remove `failover` or `snapshots: off`")
@@ -127,9 +131,11 @@ def _interval(section: Section, where: str, key: str, default: float, low: float
     return duration_of(section.node_of(key), f"{where}.{key}", low, high)
 
 
-def _pause(section: Section, where: str) -> bool:
-    """Read `pause`. It is read as text, because `apps set` quotes the values in a mapping."""
-    text = section.text("pause", "true").lower()
+def _flag(section: Section, where: str, key: str) -> bool | None:
+    """Read true or false; None if the key is absent. It is read as text, because `apps set` quotes such values."""
+    if not section.has(key):
+        return None
+    text = section.text(key, "").lower()
     if text not in ("true", "yes", "on", *_OFF):
-        raise mistake(section.node_of("pause"), f"{where}.pause must be true or false", why=f"got {text!r}")
+        raise mistake(section.node_of(key), f"{where}.{key} must be true or false", why=f"got {text!r}")
     return text not in _OFF

@@ -138,7 +138,7 @@ NETWORK = Keys(
 VOLUME = Keys(
     "volumes.", "name external", "labels", {"driver driver_opts": "a volume is a folder that the mesh manages"}
 )
-VOLUME_OPTIONS = Keys("", "size snapshots pause failover")
+VOLUME_OPTIONS = Keys("", "size snapshots pause failover replicate")
 DEFINITIONS = {
     "secrets": Keys("secrets.", "name file environment external", "labels", {"driver driver_opts template_driver": ""}),
     "configs": Keys("configs.", "name file environment content external", "labels", {"template_driver": ""}),

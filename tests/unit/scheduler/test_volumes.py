@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.added_fields import level_of
 from mesh.errors import FailedError, ManifestError
 from scheduler.agent.written_files import write_inventory
 from scheduler.manifest.flat_yaml import flatten, unflatten
@@ -25,9 +26,21 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
     assert parse(unflatten("notes", {"command": "serve", "volumes": settings_of(manifest)["volumes"]})) == manifest
 
 
+@pytest.mark.parametrize(("stated", "value"), [("", None), (", replicate: true", True), (", replicate: off", False)])
+def test_replicate_is_unset_true_or_false_in_every_form(stated, value):
+    manifest = parse(HEAD + f"volumes: {{data: {{path: data{stated}}}}}\n")
+    assert manifest.volumes[0].replicate is value
+    assert manifest.volumes[0].wants_replication is bool(value)
+    assert level_of(manifest.volumes) == (0 if value is None else 31)
+    assert decode_manifest(encode_manifest(manifest)) == manifest
+    assert parse(unflatten("notes", {"command": "serve", "volumes": settings_of(manifest)["volumes"]})) == manifest
+
+
 @pytest.mark.parametrize(
     ("lines", "problem"),
     [
+        ("volumes: {a: {writes: ., replicate: true}}", "cannot be replicated"),
+        ("volumes: {a: {path: a, replicate: 3}}", "true or false"),
         ("volumes: [data]", "must be a mapping"),
         ("volumes: {Data: data}", "invalid volume name"),
         ("volumes: {data: /data}", "relative path inside"),

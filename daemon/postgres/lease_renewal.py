@@ -11,6 +11,7 @@ import trio
 from consensus.ledger.features.postgres_records import Server
 from daemon.base.changes import ChangeSignal
 from daemon.postgres.context import PostgresContext
+from daemon.replication.isolation import any_returns
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.loop.clock import boottime
 from query.attached.shared_lease import RENEW_S, SharedLease
@@ -77,20 +78,3 @@ class LeaseRenewal:
             raise UnavailableError("neither a quorum nor a replica confirms that this is still the primary")
         self.shared.give(lease.until)
         self._renewed.notify()
-
-
-async def any_returns(seconds: float, *checks: Callable[[], Awaitable[None]]) -> bool:
-    """Run the checks at the same time, and return whether one of them has passed in time."""
-
-    async def run(check: Callable[[], Awaitable[None]]) -> None:
-        with suppress(FreecloudError):  # a failed check counts like one that timed out
-            await check()
-            passed.set()
-            nursery.cancel_scope.cancel()
-
-    passed = trio.Event()
-    with trio.move_on_after(seconds):
-        async with trio.open_nursery() as nursery:
-            for check in checks:
-                nursery.start_soon(run, check)
-    return passed.is_set()

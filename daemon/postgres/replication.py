@@ -10,8 +10,8 @@ replica's WAL with another history. While there is no third copy, the daemons th
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Awaitable, Callable
+from contextlib import closing
 from math import inf
 
 import trio
@@ -23,6 +23,7 @@ from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.messages import REPLICATION_TUNNEL
 from daemon.postgres.sessions import connect_port
 from daemon.postgres.tunnels import carry_replica, carry_server
+from daemon.replication.epochs import EpochScopes
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, RefusedError, UnavailableError
@@ -58,8 +59,7 @@ class Replication:
 
     def __init__(self, context: PostgresContext, member_id: str, directory: DataDirectory) -> None:
         self._context, self._id, self._directory = context, member_id, directory
-        self._open: dict[trio.CancelScope, int] = {}  # each with its epoch
-        self._closed = trio.Event()
+        self.tunnels = EpochScopes()
         self._reactor: Reactor | None = None
         self.port = 0
         self.source: Member | None = None
@@ -73,7 +73,7 @@ class Replication:
         """Listen on `port`, and close the tunnels of earlier epochs, until cancelled."""
 
         def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
-            if len(self._open) < CONNECTIONS_MAX:
+            if len(self.tunnels) < CONNECTIONS_MAX:
                 nursery.start_soon(self._carry, stream)
             else:
                 stream.socket.close()
@@ -88,18 +88,10 @@ class Replication:
                     while True:
                         await wait(inf)
                         if (server := self._context.server) is not None:
-                            await self.close_before(server.epoch)
+                            await self.tunnels.close_before(server.epoch)
             finally:
                 self._reactor = None
-                for scope in self._open:
-                    scope.cancel()
-
-    async def close_before(self, epoch: int) -> None:
-        """Close the connections of earlier epochs, and return when no more bytes can pass through them."""
-        while old := [scope for scope, its_epoch in self._open.items() if its_epoch < epoch]:
-            for scope in old:
-                scope.cancel()
-            await self._closed.wait()
+                self.tunnels.cancel_all()
 
     async def serve(self, node: NodeId, header: bytes, tunnel: Tunnel, admit: Admit) -> None:
         """Join another member's tunnel to this member."""
@@ -109,7 +101,7 @@ class Replication:
         follower = next((each for each in followers if (each.id, each.node) == (wanted.member, node)), None)
         if follower is None:
             raise UnavailableError("the members do not agree on their roles yet")
-        with self._in_epoch(wanted.epoch):
+        with self.tunnels.in_epoch(wanted.epoch):
             port = await admit(wanted.epoch, follower)
             if wanted.wal is not None and await trio.to_thread.run_sync(self._directory.wal.contradicts, wanted.wal):
                 raise RefusedError("it lacks WAL that this copy has", code=NEWER)
@@ -131,7 +123,7 @@ class Replication:
         async with connection:
             if duty is None or duty.upstream is None:
                 return
-            with self._in_epoch(duty.epoch):
+            with self.tunnels.in_epoch(duty.epoch):
                 if (tunnel := await self._open_tunnel(self.source or duty.upstream, duty.epoch)) is None:
                     return
                 try:
@@ -171,14 +163,3 @@ class Replication:
         if others != [self._id] or server.is_rejoining or self.source is not None or not GATE.allows(PAIR_LEVEL):
             return None
         return await trio.to_thread.run_sync(self._directory.wal.digest)
-
-    @contextmanager
-    def _in_epoch(self, epoch: int) -> Iterator[None]:
-        with trio.CancelScope() as scope:
-            self._open[scope] = epoch
-            try:
-                yield
-            finally:
-                del self._open[scope]
-                self._closed.set()
-                self._closed = trio.Event()

@@ -204,7 +204,7 @@ class RunningMember:
         if self._epoch != duty.epoch:
             self._epoch, self._wal_end = 0, UNKNOWN_END
             self.lease.enter_epoch(server)
-            await self._replication.close_before(duty.epoch)
+            await self._replication.tunnels.close_before(duty.epoch)
             await self._configure(duty)
             if duty.is_primary:
                 await self._promote()

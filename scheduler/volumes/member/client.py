@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 from array import array
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
@@ -22,6 +22,7 @@ import trio
 
 from mesh.errors import FailedError
 from mesh.loop.linux_calls import process_descriptor, signal_process
+from scheduler.runtimes import procfs
 from scheduler.volumes.member import control
 from scheduler.volumes.member.control import Duty, Failure, Options, Status
 
@@ -56,10 +57,15 @@ class MemberProcess:
         self._has_exited = False
 
     @classmethod
-    async def start(cls, options: Options, duty: Duty, environment: Mapping[str, str]) -> Self:
+    async def start(
+        cls, options: Options, duty: Duty, environment: Mapping[str, str], program: Sequence[str] = PROGRAM
+    ) -> Self:
         """Start a detached process, and return when it has opened the store. A primary mounts later, after a barrier.
 
         If this is cancelled, the process ends, or can be found with `adopt`.
+
+        Args:
+            program: `PROGRAM`, or a command that runs it in a user namespace.
         """
         what = "cannot start the process of a replicated volume"
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -68,7 +74,7 @@ class MemberProcess:
             async with _translated(what, START_S):
                 with theirs:
                     await owner.send(control.pack(options=options, duty=duty))
-                    await _spawn(theirs.fileno(), environment)
+                    await _spawn([*program, options.store], theirs.fileno(), environment)
                 return cls(Path(options.store), owner, await _receive_status(owner))
         except BaseException:
             owner.close()
@@ -99,8 +105,12 @@ class MemberProcess:
             raise
 
     async def set_duty(self, duty: Duty) -> Status:
-        """Set the duty, or renew the lease. A follower that is cut off answers when its `last` is final."""
+        """Set the duty. A follower that is cut off answers when its `last` is final."""
         return await self._request("cannot set the duty", ANSWER_S, op=control.DUTY, duty=duty)
+
+    async def renew(self, lease_until: float) -> Status:
+        """Set the end of a primary's lease, and keep the rest of its duty."""
+        return await self._request("cannot renew the lease", ANSWER_S, op=control.LEASE, until=lease_until)
 
     async def open_stream(self, peer_id: str, epoch: int) -> trio.SocketStream:
         """Return a byte stream whose other end the process uses to talk to that member.
@@ -205,17 +215,16 @@ async def _translated(what: str, timeout_s: float) -> AsyncIterator[None]:
         raise MemberError(what, GONE, f"no answer within {timeout_s:g} s") from error
 
 
-async def _spawn(owner: int, environment: Mapping[str, str]) -> None:
+async def _spawn(command: Sequence[str], owner: int, environment: Mapping[str, str]) -> None:
     """Run the program, which forks and returns at once."""
     done = await trio.run_process(
-        [*PROGRAM, str(owner)],
-        stdin=subprocess.DEVNULL,
+        command,
+        stdin=owner,
         stdout=subprocess.DEVNULL,
         capture_stderr=True,
         check=False,
         cwd="/",
         env=dict(environment),
-        pass_fds=(owner,),
         start_new_session=True,
     )
     if done.returncode:
@@ -245,6 +254,16 @@ async def _receive_status(connection: trio.socket.SocketType) -> Status:
     if "cause" in message:
         raise Failure(message["cause"], message["why"])
     return control.read_status(message["status"])
+
+
+async def kill_holder(store: Path) -> None:
+    """Kill the process that has the store, even if it does not answer, and wait until the store is free."""
+    while _is_locked(store):
+        with suppress(FileNotFoundError, ProcessLookupError, ValueError):  # it has ended, or is only starting
+            pid, start_time = map(int, (await trio.Path(store, control.LOCK_NAME).read_text()).split())
+            if procfs.is_running(pid, start_time):
+                procfs.kill(pid, signal.SIGKILL)
+        await trio.sleep(0.05)
 
 
 def _is_locked(store: Path) -> bool:

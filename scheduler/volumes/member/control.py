@@ -17,14 +17,15 @@ MESSAGE_BYTES_MAX = 64 * 1024
 
 SOCKET_NAME, LOCK_NAME, LOG_NAME = "control.sock", "lock", "output.log"
 
-ADOPT, DUTY, STREAM, STATUS, WATCH, BARRIER, STOP = "adopt", "duty", "stream", "status", "watch", "barrier", "stop"
+ADOPT, DUTY, LEASE, STREAM = "adopt", "duty", "lease", "stream"
+STATUS, WATCH, BARRIER, STOP = "status", "watch", "barrier", "stop"
 
 PRIMARY, FOLLOWER = "primary", "follower"
 """The roles. A follower is a standby or a joiner; only the primary's duty tells these apart."""
 
 # The causes of a `Failure`.
 LOCKED = "locked"  # another process has the store
-MISSING = "missing"  # a primary found no store, or an incomplete one
+MISSING = "missing"  # there is no store, or a primary found an incomplete one
 FOREIGN = "foreign"  # the store belongs to another group, or has a newer format
 STALE_EPOCH = "stale-epoch"  # the store has led this epoch or has seen a later one
 NO_MOUNT = "no-mount"  # FUSE or a namespace is not available
@@ -61,22 +62,25 @@ class Duty(NamedTuple):
 
 
 class Mount(NamedTuple):
-    """Where a primary mounts its store, and as which users of the machine it presents the store's owners."""
+    """Where a primary mounts its store, and as which users it presents the store's owners."""
 
     point: str
     first_id: int
     id_count: int
+    first_group: int | None = None
 
 
 class Options(NamedTuple):
     """The settings of a process, which are fixed for its life."""
 
     store: str
-    """The store's directory. A follower creates an empty, incomplete store if there is none."""
+    """The store's directory."""
     group_id: str
     member_id: str
     role: str
     mount: Mount | None = None
+    may_create: bool = False
+    """For a joiner: create an empty, incomplete store if there is none."""
     silence_s: float = 5.0
     """A stream is closed when nothing has arrived for this long. Heartbeats are sent ten times as often."""
 

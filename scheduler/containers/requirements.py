@@ -114,18 +114,38 @@ def _all_subordinate_ids() -> list[range]:
     return [range(first, first + count) for first, count in numbers]
 
 
+def kernel_version() -> tuple[int, ...]:
+    return tuple(int(part) for part in os.uname().release.replace("-", ".").split(".")[:2] if part.isdigit())
+
+
+def capability_problems() -> list[Problem]:
+    """Return what keeps root from mounting."""
+    if not int(_status(b"CapEff:") or b"0", 16) >> CAP_SYS_ADMIN & 1:
+        return [Problem("capabilities", "the daemon lacks CAP_SYS_ADMIN, as it does inside a container")]
+    return []
+
+
+def user_namespace_problems() -> list[Problem]:
+    """Return what keeps an ordinary user from mounting in a user namespace."""
+    return _namespace_problems() + _unprivileged_namespace_problems()
+
+
+def _namespace_problems() -> list[Problem]:
+    if not Path("/proc/self/ns/user").exists():
+        return [Problem("user-namespaces", "the kernel has no user namespaces")]
+    if _setting("user.max_user_namespaces") == "0":
+        fix = _set("user.max_user_namespaces", 15000)
+        return [Problem("user-namespaces", "user namespaces are turned off", fix=fix)]
+    return []
+
+
 def _kernel_problems(*, is_root: bool) -> list[Problem]:
     system, found = os.uname(), []
     if system.machine not in ARCHITECTURES:
         found.append(Problem("architecture", f"containers are not supported on {system.machine}"))
-    version = tuple(int(part) for part in system.release.replace("-", ".").split(".")[:2] if part.isdigit())
-    if version < KERNEL_MIN:
+    if kernel_version() < KERNEL_MIN:
         found.append(Problem("kernel", f"containers need Linux 5.11 or later, and this is {system.release}"))
-    if not Path("/proc/self/ns/user").exists():
-        found.append(Problem("user-namespaces", "the kernel has no user namespaces"))
-    elif _setting("user.max_user_namespaces") == "0":
-        fix = _set("user.max_user_namespaces", 15000)
-        found.append(Problem("user-namespaces", "user namespaces are turned off", fix=fix))
+    found += _namespace_problems()
     if b"\toverlay\n" not in read_file("/proc/filesystems") and not _has_overlay_module(system.release):
         found.append(Problem("overlay", "the overlay file system is not available", fix="sudo modprobe overlay"))
     if not Path(TUN).exists():
@@ -141,14 +161,14 @@ def _has_overlay_module(release: str) -> bool:
 
 
 def _root_problems() -> list[Problem]:
-    if not int(_status(b"CapEff:") or b"0", 16) >> CAP_SYS_ADMIN & 1:
-        return [Problem("capabilities", "the daemon lacks CAP_SYS_ADMIN, as it does inside a container")]
+    if found := capability_problems():
+        return found
     if not root_ranges():
         return [Problem("user-ids", "the daemon runs in a user namespace that has too few user ids")]
     return []
 
 
-def _user_problems() -> list[Problem]:
+def _unprivileged_namespace_problems() -> list[Problem]:
     found = []
     if _setting("kernel.unprivileged_userns_clone") == "0":
         fix = _set("kernel.unprivileged_userns_clone", 1)
@@ -157,6 +177,11 @@ def _user_problems() -> list[Problem]:
     if _setting("kernel.apparmor_restrict_unprivileged_userns") == "1" and not has_profile:
         fix = _set("kernel.apparmor_restrict_unprivileged_userns", 0)
         found.append(Problem("apparmor", "AppArmor keeps ordinary users from using user namespaces", fix=fix))
+    return found
+
+
+def _user_problems() -> list[Problem]:
+    found = _unprivileged_namespace_problems()
     if _status(b"NoNewPrivs:") == b"1":
         found.append(Problem("no-new-privileges", "newuidmap cannot work in a process with NoNewPrivileges"))
     if any(sum(count for _, count in subordinate_ids(path)) < ID_COUNT - 1 for path in ID_TABLES):

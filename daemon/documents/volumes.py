@@ -9,7 +9,7 @@ VolumeState = Literal[
 ]
 VolumeAction = Literal["snapshot", "move", "restore", "import", "recover"]
 VolumePhase = Literal["saving", "copying", "stopping", "finishing", "starting", "done"]
-SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup"]
+SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change"]
 
 
 class Volume(TypedDict):

@@ -74,7 +74,7 @@ def volumes_to_save(record: AppVolumes, specs: Mapping[str, VolumeSpec], reason:
     """Return the volumes that a snapshot includes. One that nobody asked for leaves out those with `snapshots: off`."""
     if reason is Reason.RESTORE and record.operation is not None:
         return [volume for volume in record.volumes if volume.name in record.operation.names]
-    if reason not in (Reason.SCHEDULE, Reason.DEPLOY):
+    if reason not in (Reason.SCHEDULE, Reason.CHANGE, Reason.DEPLOY):
         return list(record.volumes)
     return [
         each

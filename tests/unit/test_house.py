@@ -88,6 +88,7 @@ MACHINES = (
     "scheduler/planning/scaling.py",
     "scheduler/planning/trust.py",
     "scheduler/planning/volumes.py",
+    "scheduler/volumes/pacing.py",
     "scheduler/volumes/steps.py",
     "mesh/transports/ws_framing.py",
     "mesh/transports/ws_refusals.py",

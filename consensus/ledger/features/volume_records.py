@@ -7,7 +7,7 @@ from enum import Enum
 from typing import Any
 
 from consensus.ledger.ledger_entries import ForPart
-from mesh.added_fields import added
+from mesh.added_fields import added, added_members
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -17,6 +17,7 @@ PART = "volumes"
 VOLUMES = Codec(Limits(total_bytes_max=1 << 26, items_max=100_000))
 
 
+@added_members(31, "CHANGE")
 class Reason(Enum):
     """Why a snapshot was taken, which decides how long it is kept."""
 
@@ -26,6 +27,7 @@ class Reason(Enum):
     RESTORE = "restore"  # of what a restore or an import replaced
     MOVE = "move"
     BACKUP = "backup"  # for a backup or an export
+    CHANGE = "change"  # soon after a change, ahead of the schedule
 
 
 class OperationKind(Enum):

@@ -12,11 +12,21 @@ PROTECTED = (Reason.MANUAL, Reason.DEPLOY, Reason.RESTORE)
 PROTECTED_MAX = 30
 """For each of these reasons, so that frequent deploys cannot displace the snapshots that a user took."""
 
+CHANGES = 5
+"""Snapshots after a change can come every minute. They are counted apart, so that they displace no other."""
+
+
+def outlives(reason: Reason, earlier: Reason) -> bool:
+    """Return whether a snapshot for this reason can be kept longer than an equal one for the earlier reason."""
+    return reason in PROTECTED or (earlier is Reason.CHANGE and reason is not Reason.CHANGE)
+
 
 def with_retention(record: AppVolumes, now_ms: int) -> AppVolumes:
     """Keep the latest snapshots, the last one of each of several days, recent protected ones, and those in use."""
     snapshots = record.snapshots
-    kept = {each.number for each in snapshots[-RECENT:]} | {volume.snapshot for volume in record.volumes}
+    kept = {volume.snapshot for volume in record.volumes}
+    kept.update([each.number for each in snapshots if each.reason is not Reason.CHANGE][-RECENT:])
+    kept.update([each.number for each in snapshots if each.reason is Reason.CHANGE][-CHANGES:])
     for volume in record.volumes:
         daily = {each.created_ms // DAY_MS: each.number for each in snapshots if each.part(volume.name)}
         kept.update(list(daily.values())[-DAYS:])
@@ -31,5 +41,7 @@ def with_retention(record: AppVolumes, now_ms: int) -> AppVolumes:
 def outlasts(record: AppVolumes, number: int, more: int, now_ms: int) -> bool:
     """Check whether a snapshot is still kept after this many more have been taken."""
     last = record.snapshots[-1]
+    if last.reason is Reason.CHANGE:
+        last = replace(last, reason=Reason.SCHEDULE)
     taken = (replace(last, number=last.number + count, created_ms=now_ms) for count in range(1, more + 1))
     return with_retention(replace(record, snapshots=(*record.snapshots, *taken)), now_ms).snapshot(number) is not None

@@ -35,7 +35,7 @@ from consensus.ledger.features.volume_records import (
     VolumeSnapshot,
     VolumesSnapshot,
 )
-from consensus.ledger.features.volume_retention import PROTECTED, with_retention
+from consensus.ledger.features.volume_retention import outlives, with_retention
 from consensus.ledger.ledger_entries import Refused, Result
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
 from consensus.ledger.records import MemberStatus
@@ -359,9 +359,9 @@ def _with_volumes(record: AppVolumes, volumes: Iterable[Volume]) -> AppVolumes:
 
 
 def _with_snapshot(record: AppVolumes, change: RecordSnapshot, at_ms: int) -> tuple[AppVolumes, int]:
-    """Add a snapshot and return its number. One that repeats the last is left out, unless its reason protects it."""
+    """Add a snapshot and return its number. One that repeats the last is left out, unless it would be kept longer."""
     last = record.snapshots[-1] if record.snapshots else None
-    if last is None or change.reason in PROTECTED or not set(change.parts) <= set(last.parts):
+    if last is None or outlives(change.reason, last.reason) or not set(change.parts) <= set(last.parts):
         last = VolumeSnapshot(record.next_snapshot, change.reason, at_ms, change.parts)
         record = replace(record, snapshots=(*record.snapshots, last), next_snapshot=last.number + 1)
     names = {part.name for part in change.parts}

@@ -17,6 +17,7 @@ from scheduler.agent.runner import Runner
 from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest
 from scheduler.volumes.attachments import Attachments
 from scheduler.volumes.contents import Contents
+from scheduler.volumes.pacing import Pacing
 from scheduler.volumes.steps import scheduled_specs
 from scheduler.volumes.tools.tools import VolumeTools
 
@@ -53,6 +54,7 @@ class VolumeContext:
     repositories: Repositories
     saving: set[str]  # the apps whose scheduled snapshot is being taken
     index: UserIndex
+    pacing: Pacing
 
     @property
     def me(self) -> NodeId:

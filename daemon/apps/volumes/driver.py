@@ -7,7 +7,6 @@ from math import inf
 
 import trio
 
-from consensus.ledger.features.volume_records import Reason
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.operations import Operations
 from daemon.apps.volumes.snapshots import Snapshots
@@ -42,6 +41,7 @@ class AppDriver:
                 nursery.start_soon(self._guard)
                 nursery.start_soon(self._work)
                 nursery.start_soon(Usage(self._context, self._app, self.snapshots).run)
+        self._context.pacing.forget(self._app)
 
     def _forbidden_runs(self) -> list[VolumeRun]:
         context, app = self._context, self._app
@@ -114,7 +114,7 @@ class AppDriver:
             if is_due:
                 self._context.saving.add(self._app)
                 try:
-                    await self.snapshots.take(Reason.SCHEDULE)
+                    await self.snapshots.take_due()
                 finally:
                     self._context.saving.discard(self._app)
             await self.snapshots.prune()

@@ -29,6 +29,7 @@ from scheduler.agent.runner import Runner
 from scheduler.volumes.attachments import Attachments
 from scheduler.volumes.contents import Contents, Place
 from scheduler.volumes.folders import apps_in
+from scheduler.volumes.pacing import Pacing
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.tools.tools import VolumeTools
 from storage.objects.service import Files
@@ -46,7 +47,7 @@ def make_node(core: NodeCore, runner: Runner, files: Files, channel: Channel, im
         me, root, core.ledger, runtime, sandbox, contents, core.change_signal.reader, core.events.add
     )
     return VolumeNode(
-        VolumeContext(core, runner, attachments, contents, tools, Repositories(files), set(), UserIndex())
+        VolumeContext(core, runner, attachments, contents, tools, Repositories(files), set(), UserIndex(), Pacing())
     )
 
 

@@ -19,6 +19,7 @@ from consensus.ledger.features.volume_records import (
     Volume,
 )
 from daemon.apps.volumes.context import VolumeContext
+from daemon.apps.volumes.early_snapshots import EarlySnapshots
 from daemon.base.clock import wall_ms
 from mesh.backoff import delay_s
 from mesh.errors import ConflictError, FailedError, FreecloudError
@@ -26,6 +27,7 @@ from scheduler.volumes.attachments import missing_folder
 from scheduler.volumes.contents import Place
 from scheduler.volumes.repository import Repository
 from scheduler.volumes.steps import UNNAMED, may_save, snapshot_interval_s, volumes_to_save
+from scheduler.volumes.tools.changes import has_changed
 from scheduler.volumes.tools.tools import Saved, Source
 
 FIRST_AFTER_S = 10.0
@@ -57,8 +59,27 @@ class Snapshots:
         self._failures = 0
         self._unsaved: dict[str, float] = {}  # when each folder that has no snapshot yet was first seen
         self._may_prune = False
+        self._early = EarlySnapshots(context, app, partial(self.take, Reason.CHANGE), self._has_changed)
 
     def due_at(self, record: AppVolumes) -> float:
+        """Return the time at which `take_due` has work."""
+        return min(self._scheduled_at(record), inf if self._failures else self._early.due_at(record))
+
+    async def take_due(self) -> None:
+        """Take the scheduled snapshot if it is due, and otherwise one of what has changed since the last."""
+        if (record := self._context.record(self._app)) is None:
+            return
+        if self._scheduled_at(record) <= trio.current_time():
+            await self.take(Reason.SCHEDULE)
+            self._early.postpone()
+        else:
+            await self._early.run_round(record)
+
+    def _has_changed(self, record: AppVolumes, volumes: list[Volume]) -> bool:
+        places = (Place(self._folders, each.name, each.folder) for each in volumes)
+        return any(has_changed(self._source(record, each, pause=False)) for each in places)
+
+    def _scheduled_at(self, record: AppVolumes) -> float:
         """Return the time of the next scheduled snapshot."""
         specs, now = self._context.specs(self._app), trio.current_time()
         volumes = volumes_to_save(record, specs, Reason.SCHEDULE)
@@ -89,7 +110,7 @@ class Snapshots:
                 if not isinstance(error, ConflictError):
                     self.problem = f"the last snapshot failed: {error}"
                 raise
-            if reason is not Reason.RESTORE:  # which may leave volumes out
+            if reason not in (Reason.RESTORE, Reason.CHANGE):  # a restore may leave volumes out
                 self._tried_at, self._failures, self.problem = trio.current_time(), 0, ""
             self._may_prune = True
             self._context.core.change_signal.notify()
@@ -113,8 +134,9 @@ class Snapshots:
         async with attachments.locks[self._app]:
             processes = [process for _, process in await attachments.live(self._app)]
         try:
-            async with attachments.paused(self._app):
-                yield
+            with self._early.timing_pause():
+                async with attachments.paused(self._app):
+                    yield
         except FailedError as error:
             for process in processes:
                 if await process.is_ending():
@@ -183,8 +205,9 @@ class Snapshots:
             if record.next_snapshot >= int(number) + PRUNE_EVERY or not {*names} <= {*now}:
                 keep = {part.restic_id for snapshot in record.snapshots for part in snapshot.parts}
                 job = await self._context.contents.job(self._folders, has_owners=record.has_owners)
-                async with self._repository(record) as repository:
-                    await self._context.tools.prune(job, repository, keep)
+                with self._early.timing_pruning():
+                    async with self._repository(record) as repository:
+                        await self._context.tools.prune(job, repository, keep)
                 number = str(record.next_snapshot)
             elif names == now:
                 return

@@ -9,6 +9,9 @@ from consensus.ledger.features.volumes import VolumesState
 from daemon.base.clock import when
 from mesh.names import NodeId
 
+ROUTINE = (Reason.SCHEDULE, Reason.CHANGE)
+"""Snapshots for these reasons get no event."""
+
 WORDS = {
     OperationKind.MOVE: ("moving", "moved", "to"),
     OperationKind.RESTORE: ("restoring", "restored", "on"),
@@ -38,7 +41,7 @@ def volume_event(
     assert new is not None
     if old is None or has - had:
         return "volume.created", f"{', '.join(sorted(has - had))} on {name_of(new.node)}"
-    if new.next_snapshot > old.next_snapshot and (last := new.snapshots[-1]).reason is not Reason.SCHEDULE:
+    if new.next_snapshot > old.next_snapshot and (last := new.snapshots[-1]).reason not in ROUTINE:
         return "volume.snapshot", f"{app}: snapshot {last.number} ({last.reason.value})"
     if new.problem and new.problem != old.problem:
         return "volume.problem", f"{app}: {new.problem}"

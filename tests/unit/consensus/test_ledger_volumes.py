@@ -111,6 +111,16 @@ def test_retention_keeps_recent_daily_and_protected_snapshots(mesh):
     assert [outlasts(mesh.record, number, 2, now_ms) for number in (194, 195)] == [False, True]
 
 
+def test_frequent_snapshots_of_changes_displace_no_scheduled_one(mesh):
+    for content in range(1, 151):  # one each minute; the schedule finds nothing new
+        mesh.save(content, Reason.CHANGE)
+        if content % 15 == 0:
+            mesh.save(content)
+    kept = [(each.reason, int(each.parts[0].restic_id, 16)) for each in mesh.record.snapshots]
+    assert [content for reason, content in kept if reason is Reason.SCHEDULE] == list(range(45, 151, 15))
+    assert [content for reason, content in kept if reason is Reason.CHANGE] == list(range(146, 151))
+
+
 def test_removing_the_last_volume_gives_up_its_folder_and_repository(mesh):
     assert mesh.say(RemoveVolumes(APP, 1, (NAME,))) == "done"
     (leftover,) = mesh.state.leftovers

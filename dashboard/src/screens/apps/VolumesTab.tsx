@@ -58,6 +58,7 @@ const REASONS: Record<VolumeSnapshot["reason"], string> = {
   restore: "Before a restore or import",
   move: "For a move",
   backup: "For a backup",
+  change: "After a change",
 };
 
 export function VolumesTab({ app: { name, volumes } }: { app: App }) {

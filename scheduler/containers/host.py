@@ -116,6 +116,10 @@ class ContainerHost:
             return {"uid": [(self.root_id, ID_COUNT)], "gid": [(self.root_group, ID_COUNT)]}
         return requirements.own_id_maps()
 
+    def as_root(self, command: Sequence[str]) -> list[str]:
+        """Return a command that runs this one in a new user namespace with the containers' ids. Blocks."""
+        return as_root_of_containers(self, list(command))
+
     # --- tools ---------------------------------------------------------------------------------------------------
 
     def buildah(self, *words: str, program: str | Path = "", storage: Path | None = None) -> list[str]:

@@ -20,6 +20,7 @@ from scheduler.runtimes.shim_wire import OUT_OF_MEMORY
 
 if TYPE_CHECKING:
     from scheduler.containers.model import ContainerRun, ExecRun, ToolRun
+    from scheduler.runtimes.private_mount import PrivateMount
     from scheduler.shares.access import FoundFolder
 
 RENEWAL_LIMIT_S, RENEW_EVERY_S = 60.0, 10.0
@@ -129,6 +130,7 @@ class Launch:
     container: ContainerRun | ExecRun | ToolRun | None = None  # runs it in container namespaces, not in the sandbox
     work_at: Path | None = None  # the path at which it sees `work`; only for a sandbox with `fixed_paths`
     binds: tuple[Bind, ...] = ()  # only with `work_at`
+    joins: PrivateMount | None = None  # its paths are resolved in the namespaces that have this mount
 
     @property
     def directory(self) -> Path:

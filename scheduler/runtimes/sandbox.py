@@ -257,6 +257,10 @@ class Sandbox:
             launch: What to run.
             groups: Folders of control groups to enter before anything else.
         """
+        command = self._command(launch, groups)
+        return command if launch.joins is None else launch.joins.joined(command)
+
+    def _command(self, launch: Launch, groups: tuple[str, ...]) -> list[str]:
         if launch.container is not None:
             from scheduler.containers.wrapping import wrap
 

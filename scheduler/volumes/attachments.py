@@ -36,6 +36,7 @@ from scheduler.volumes import first_files, links, mount_points, run_files
 from scheduler.volumes.contents import Contents, Place, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
 from scheduler.volumes.layer_data import LINKED_PATH
+from scheduler.volumes.mounted import Mounts
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.seen_files import Written
 from scheduler.volumes.steps import UNNAMED, may_write
@@ -95,6 +96,7 @@ class Attachments:
         """By app and run id. Some may have ended."""
         self.blocked: dict[str, str] = {}
         """Why an app must not run, by app. `apps exec` still may, so that the user can delete files."""
+        self.mounts = Mounts(root)
         self._paused_until: dict[str, float] = {}
 
     def folders(self, app: str) -> AppFolders:

@@ -10,7 +10,7 @@ import os
 import platform
 import posixpath
 import sys
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,6 +24,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import volume_user
 from scheduler.containers.layers import layer_folders
+from scheduler.containers.requirements import ID_COUNT
 from scheduler.manifest.container_spec import ARCHITECTURES, Image, SharedMount
 from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
@@ -39,6 +40,7 @@ from scheduler.volumes.tools.worker.settling import sync_file_system
 if TYPE_CHECKING:
     from scheduler.containers.host import ContainerHost
     from scheduler.images.config import LocalImage
+    from scheduler.volumes.member.control import Mount
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,23 @@ class Contents:
         """Return the job that can read and write an app's folders of one form."""
         job = Job(volume_user(folders.app), folders.jobs / name)
         return replace(job, host=await self._host()) if has_owners else job
+
+    async def mount_settings(
+        self, folders: AppFolders, program: Sequence[str], *, has_owners: bool
+    ) -> tuple[list[str], Mount]:
+        """Return the command that starts a primary's program in the right user namespace, and how it mounts."""
+        from scheduler.volumes.member.control import Mount
+
+        await trio.to_thread.run_sync(folders.prepare_stores)
+        point = str(folders.mount_point)
+        if not has_owners:
+            owner = self._sandbox.owner_of(volume_user(folders.app))
+            uid, gid = (os.geteuid(), os.getegid()) if owner is None else (owner, owner)
+            return list(program), Mount(point, uid, 1, gid)
+        host = await self._host()
+        if os.geteuid() == 0:
+            return list(program), Mount(point, host.root_id, ID_COUNT, host.root_group)
+        return await trio.to_thread.run_sync(host.as_root, program), Mount(point, 0, ID_COUNT, 0)
 
     async def make_empty(self, place: Place, *, has_owners: bool) -> None:
         """Create an empty folder, in place of one that an interrupted operation has left."""

@@ -51,6 +51,14 @@ class AppFolders:
         return self.path / ".runs"
 
     @property
+    def stores(self) -> Path:
+        return self.path / "stores"
+
+    @property
+    def mount_point(self) -> Path:
+        return self.path / "replicated"
+
+    @property
     def owned(self) -> Path:
         return self.path / "containers"
 
@@ -82,6 +90,13 @@ class AppFolders:
                 path.chmod(0o711)
                 sync_path(path.parent)
         self.runs.mkdir(mode=0o700, exist_ok=True)
+
+    def prepare_stores(self) -> None:
+        """Create the directory for the stores of replicated volumes, and the folder at which a primary mounts."""
+        self.prepare()
+        self.stores.mkdir(mode=0o700, exist_ok=True)
+        self.mount_point.mkdir(mode=0o500, exist_ok=True)
+        sync_path(self.path)
 
     def prepare_owned(self, root_id: int | None) -> Path:
         """Create the directory for containers' folders. It is closed to other users, because those may be open."""
@@ -152,7 +167,7 @@ class AppFolders:
         """Delete the app's directory, unless it holds anything but this module's own files."""
         with suppress(FileNotFoundError):
             kept = (path for path in self.path.iterdir() if not path.name.startswith("."))
-            if all(path == self.owned and not any(path.iterdir()) for path in kept):
+            if all(path in (self.owned, self.stores, self.mount_point) and not any(path.iterdir()) for path in kept):
                 remove_tree(self.path)
 
 

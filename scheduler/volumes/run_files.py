@@ -9,6 +9,7 @@ from pathlib import Path
 from mesh.dataclass import dataclass
 from scheduler.agent.written_files import INVENTORY, kept_paths, read_inventory, shipped_folders
 from scheduler.manifest.manifest import VolumeSpec
+from scheduler.runtimes import procfs
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.volumes import first_files, links
 from scheduler.volumes.merged import MergedVolume
@@ -30,10 +31,16 @@ class VolumeRun:
     merged: list[str] = field(default_factory=list)  # those of the paths that have a `writes` volume
     excluded: list[str] = field(default_factory=list)  # the paths that such a volume leaves out
     linked: str = ""  # the folder of a container replica's linked files; see `scheduler.volumes.linked_files`
+    replicated: list[str] = field(default_factory=list)  # those of the folders that are in the store
+    primary: list[int] = field(default_factory=list)  # the pid and start time of the process that has mounted that
+
+    def has_lost_mount(self) -> bool:
+        """Return whether the primary that served its replicated volumes has ended. No other one can serve this run."""
+        return bool(self.primary) and not procfs.is_running(*self.primary)
 
     def stored(self) -> dict[str, object]:
         """Return the fields for its file. The previous release can read those of a run that needs no newer one."""
-        newer = ("merged", "excluded", "linked")
+        newer = ("merged", "excluded", "linked", "replicated", "primary")
         return {name: value for name, value in asdict(self).items() if value or name not in newer}
 
 

@@ -1,0 +1,30 @@
+"""Knows which apps have the store of their replicated volumes mounted on this node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from scheduler.runtimes import procfs
+from scheduler.runtimes.private_mount import PrivateMount
+from scheduler.volumes.folders import AppFolders
+
+
+class Mounts:
+    """The mounts of this node's primaries. A run with a replicated volume waits while its app has none."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._mounts: dict[str, PrivateMount] = {}
+
+    def set(self, app: str, pid: int) -> None:
+        """Note that the primary with this pid has mounted. The caller then checks that it has not ended."""
+        point = AppFolders(self._root, app).mount_point
+        self._mounts[app] = PrivateMount(pid, procfs.start_time_of(pid), str(point))
+
+    def clear(self, app: str) -> None:
+        """Let nothing more start with an app's mount. What runs already keeps it."""
+        self._mounts.pop(app, None)
+
+    def get(self, app: str) -> PrivateMount | None:
+        mount = self._mounts.get(app)
+        return mount if mount is not None and mount.is_alive() else None

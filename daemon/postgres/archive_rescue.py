@@ -11,7 +11,8 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.features.postgres_records import ForceRecovery, Member, Origin
+from consensus.ledger.features.postgres_records import ForceRecovery, Origin
+from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import when
 from daemon.cluster.member_status import live_members
 from daemon.postgres.archive_store import ArchiveStore

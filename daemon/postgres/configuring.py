@@ -9,7 +9,8 @@ from itertools import product
 import trio
 
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.postgres_records import Configure, Member
+from consensus.ledger.features.postgres_records import Configure
+from consensus.ledger.features.replica_sets import Member
 from daemon.documents.postgres import PostgresSetting, PostgresSettings
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.extension_scripts import update_extension
@@ -18,7 +19,8 @@ from daemon.postgres.progress import WAIT_S, Say, Work, wait_for
 from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError
 from scheduler.postgres.extensions import POSTGIS
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import IndexPhase, State
+from scheduler.postgres.model import IndexPhase
+from scheduler.replication.model import State
 from scheduler.postgres.settings import SETTINGS, find_setting, format_setting, parse_setting, within_memory
 
 RESTART_S = 180.0

@@ -9,14 +9,15 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member
+from consensus.ledger.features.replica_sets import Member
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.programs import Command, Programs
 from daemon.postgres.sessions import local_session
 from mesh import file_checks
 from query.pgwire.scram import SALT_BYTES, make_verifier
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.postgres.model import WalEnd, wire_name
+from scheduler.postgres.model import wire_name
+from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import HBA, SUPERUSER
 from scheduler.volumes.folders import sync_path
 from scheduler.volumes.links import give_volume
@@ -79,7 +80,7 @@ class DataDirectory:
             os.close(descriptor)
         return layout.unpack(head)[0] if len(head) == layout.size else None
 
-    def wal_end(self) -> WalEnd:
+    def wal_end(self) -> LogEnd:
         """Return where the WAL in the files ends. Blocks."""
         return self.wal.end()
 

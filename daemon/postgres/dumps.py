@@ -14,7 +14,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member
+from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.dump_settings import read_settings

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member, Retired
+from consensus.ledger.features.replica_sets import Member, Retired
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory

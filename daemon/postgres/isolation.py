@@ -11,7 +11,7 @@ import trio
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.running_member import RunningMember
 from daemon.replication.isolation import CHECK_EVERY_S, why_isolated
-from scheduler.postgres.lease import can_be_replaced
+from scheduler.replication.model import can_be_replaced
 
 ONE_REPLICA_FACTOR = 2.5
 """Lengthens the timeouts for a single replica, because the leader then waits longer, except in a mesh of two."""

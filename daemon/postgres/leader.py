@@ -7,15 +7,16 @@ from math import inf
 
 import trio
 
-from consensus.ledger.features.postgres_records import ChangeChain, Server, Step
-from consensus.ledger.features.postgres_replication import CHAIN_MAX
+from consensus.ledger.features.postgres_records import ChangeChain, Server
+from consensus.ledger.features.replica_sets import Step
+from consensus.ledger.features.replica_sets import CHAIN_MAX
 from consensus.ledger.leadership import Term, while_leading
 from daemon.base.clock import deadline_in
 from daemon.cluster.takeover_mark import active_mark
 from daemon.postgres.context import PostgresContext
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
-from scheduler.postgres.model import Standing, State, hosts_of
+from scheduler.replication.model import Standing, State, hosts_of
 from scheduler.postgres.planner import Planner
 
 POLL_EVERY_S, BUSY_POLL_EVERY_S = 1.0, 0.25

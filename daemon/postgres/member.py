@@ -11,7 +11,8 @@ from pathlib import Path
 import trio
 
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.postgres_records import Member, Server
+from consensus.ledger.features.postgres_records import Server
+from consensus.ledger.features.replica_sets import Member
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.isolation import wait_for_isolation
@@ -24,7 +25,9 @@ from daemon.postgres.turns import wait_to_restart
 from daemon.postgres.watch import Watch
 from mesh.backoff import Backoff
 from mesh.errors import FailedError, FreecloudError, UnavailableError
-from scheduler.postgres.model import UNKNOWN_END, Duty, Report, State, WalEnd, duty_of
+from scheduler.postgres.model import Duty, Report, duty_of
+from scheduler.replication.model import UNKNOWN_END, State
+from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import configuration, restarts_in_place, startup_values
 from scheduler.runtimes.shim_log import RotatedLog
 
@@ -182,7 +185,7 @@ class MemberDriver:
         """Report where the WAL of this primary ends, until it has been replaced or may go on."""
         directory, wait = self.directory, self._context.core.change_signal.reader()
 
-        def clean_end() -> WalEnd:
+        def clean_end() -> LogEnd:
             return directory.wal_end() if directory.exists() and directory.is_shut_down() else UNKNOWN_END
 
         self._stopped_at = await trio.to_thread.run_sync(clean_end)

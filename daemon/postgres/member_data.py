@@ -8,7 +8,8 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Member
 from daemon.postgres.archive_rebuild import rebuild
 from daemon.postgres.barrier import pass_barrier
 from daemon.postgres.context import PostgresContext
@@ -16,7 +17,8 @@ from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.replication import Replication
 from daemon.postgres.sessions import local_session
 from mesh.errors import FailedError, UnavailableError
-from scheduler.postgres.model import State, hosts_of, may_be_outdated, wire_name
+from scheduler.postgres.model import wire_name
+from scheduler.replication.model import State, hosts_of, may_be_outdated
 
 BARRIER_S = 15.0
 

@@ -10,7 +10,8 @@ from math import inf
 import trio
 
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.postgres_records import CreateServer, Deleted, Keep, Member, Server
+from consensus.ledger.features.postgres_records import CreateServer, Deleted, Server
+from consensus.ledger.features.replica_sets import Keep, Member
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.base.clock import deadline_in
@@ -43,7 +44,8 @@ from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.runner import Runner
-from scheduler.postgres.model import TEXT_CHARACTERS_MAX, Report, State
+from scheduler.postgres.model import TEXT_CHARACTERS_MAX, Report
+from scheduler.replication.model import State
 from scheduler.runtimes.shim_log import RotatedLog
 from storage.objects.service import Files
 

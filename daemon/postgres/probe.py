@@ -13,7 +13,8 @@ from daemon.postgres.barrier import OpenSession
 from daemon.postgres.sessions import Session, connect_port
 from mesh.errors import FreecloudError
 from query.pgwire import requests
-from scheduler.postgres.model import Report, State
+from scheduler.postgres.model import Report
+from scheduler.replication.model import State
 
 PROBE_EVERY_S, PROBE_S = 1.0, 3.0
 STARTING_EVERY_S, UNSETTLED_EVERY_S = 0.1, 0.25

@@ -8,7 +8,8 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.features.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
+from consensus.ledger.features.postgres_records import DiscardCopies, ForceRecovery, RemoveServer
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.ledger_entries import RemoveSecret
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members

@@ -16,7 +16,8 @@ from math import inf
 
 import trio
 
-from consensus.ledger.features.postgres_records import PAIR_LEVEL, Member
+from consensus.ledger.features.postgres_records import PAIR_LEVEL
+from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory

@@ -18,7 +18,7 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member
+from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.messages import AWAIT_STALL, SESSION_TUNNEL, SIDE_LINK_TUNNEL, Stall

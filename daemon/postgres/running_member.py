@@ -15,7 +15,8 @@ from math import inf
 
 import trio
 
-from consensus.ledger.features.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
+from consensus.ledger.features.postgres_records import ConfirmEpoch, Origin, Server, Settings
+from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.archiver import Archiver
@@ -30,7 +31,9 @@ from daemon.postgres.replication import Replication
 from daemon.postgres.sessions import Session, local_session
 from daemon.postgres.stalls import Stalls
 from mesh.errors import FreecloudError, UnavailableError
-from scheduler.postgres.model import UNKNOWN_END, Duty, Report, State, WalEnd, duty_of, wire_name
+from scheduler.postgres.model import Duty, Report, duty_of, wire_name
+from scheduler.replication.model import UNKNOWN_END, State
+from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import Machine, configuration
 
 AGAIN_S = 0.25
@@ -224,7 +227,7 @@ class RunningMember:
             self._has_passed_barrier = True
             self._context.core.change_signal.notify()
 
-    async def _find_wal_end(self) -> WalEnd:
+    async def _find_wal_end(self) -> LogEnd:
         """Wait until the WAL receiver has flushed the last bytes of its closed tunnel, and say where they end."""
         async with self.session() as session:
             while await session.rows(RECEIVER) or not (end := await session.value(RECEIVED)):  # noqa: ASYNC110

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.ledger.features.postgres_records import Member, Retired
+from consensus.ledger.features.replica_sets import Member, Retired
 from daemon.base.clock import wall_ms, when
 from daemon.documents.postgres import (
     MemberRole,
@@ -22,7 +22,7 @@ from mesh.errors import FreecloudError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.postgres.archive import window_of
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import State
+from scheduler.replication.model import State
 from scheduler.postgres.settings import SETTINGS, connection_limit
 
 ARCHIVE_S = 3.0

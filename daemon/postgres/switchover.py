@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.ledger.features.postgres_records import ChangeChain, Member, Step
+from consensus.ledger.features.postgres_records import ChangeChain
+from consensus.ledger.features.replica_sets import Member, Step
 from daemon.postgres.context import STATUS_HINT
 from daemon.postgres.leader import take_step
 from daemon.postgres.node import PostgresNode
@@ -10,7 +11,7 @@ from daemon.postgres.progress import Say, Work, until_confirmed, wait_for
 from mesh.errors import FailedError, RefusedError
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import Standing
+from scheduler.replication.model import Standing
 
 WHAT = "cannot switch over"
 REASON = "a user asked for a switchover"

@@ -14,7 +14,8 @@ from daemon.postgres.context import PostgresContext
 from mesh.errors import MissingError
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import Report, Standing, hosts_of
+from scheduler.postgres.model import Report
+from scheduler.replication.model import Standing, hosts_of
 
 HEALTHY_EVERY_S, TROUBLED_EVERY_S = 5.0, 1.0
 OTHERS_MAX = 8

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired
-from consensus.ledger.features.postgres_replication import CHAIN_MAX
+from consensus.ledger.features.postgres_records import Origin
+from consensus.ledger.features.replica_sets import Keep, Member, Retired
+from consensus.ledger.features.replica_sets import CHAIN_MAX
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
-from scheduler.postgres.model import Standing, State
+from scheduler.replication.model import Standing, State
 from scheduler.postgres.settings import ALONE_ARCHIVE_S
 
 STOP_LAG_BYTES_MAX = 16 << 20

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired, Server
-from consensus.ledger.features.postgres_replication import CHAIN_MAX
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Keep, Member, Retired
+from consensus.ledger.features.replica_sets import CHAIN_MAX
 from consensus.ledger.main_node import Pair
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
-from scheduler.postgres.model import UNKNOWN_END, Host, IndexPhase, Report, Standing, State
+from scheduler.postgres.model import IndexPhase, Report
+from scheduler.replication.model import UNKNOWN_END, Host, Standing, State
 
 DOWN, NO_STANDBY, LAG = "postgres-down", "postgres-standby", "postgres-lag"
 FAILING, DISK_FULL, ARCHIVE = "postgres-member", "postgres-disk-full", "postgres-archive"

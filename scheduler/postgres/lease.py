@@ -10,30 +10,13 @@ from math import inf
 
 from consensus.ledger.features.postgres_records import Origin, Server
 from consensus.raft.messages import Configuration
+from scheduler.replication.model import can_be_replaced
 
 LEASE_S = 0.8
 """The same in every timing profile, because the successor relies on it."""
 
 CLOCK_MARGIN = 1.25
 """The successor's clock may run this much faster than the old primary's."""
-
-
-def can_be_replaced(server: Server, raft: Configuration) -> bool:
-    """Check whether the other nodes could promote a replica without the primary's node.
-
-    Args:
-        server: As this node has applied it.
-        raft: The newest configuration in this node's log, committed or not. Another node becomes the main node only
-            after this one has stored that, whereas it may never learn that the change was committed.
-    """
-    node = server.primary.node
-
-    def decide_without_primary(voters: frozenset[str], main: str | None) -> bool:
-        return main not in (None, node) or 2 * len(voters - {node}) > len(voters)
-
-    # A joint configuration may end as either of its halves.
-    halves = (raft.voters, raft.main), (raft.voters_outgoing, raft.main_outgoing)
-    return bool(server.replicas) and any(decide_without_primary(*half) for half in halves)
 
 
 class PrimaryLease:

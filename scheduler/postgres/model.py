@@ -6,32 +6,20 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from consensus.ledger.features.postgres_records import PAIR_LEVEL, STAR_LEVEL, Member, Server
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, STAR_LEVEL, Server
+from consensus.ledger.features.replica_sets import Member
 from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import is_stopping
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
+from consensus.ledger.features.replica_sets import LogEnd
+from scheduler.replication.model import UNKNOWN_END, State
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
-
-if TYPE_CHECKING:
-    from consensus.ledger.ledger_state import LedgerState
 
 TEXT_CHARACTERS_MAX = 600
 
 MESSAGES = Codec(Limits(total_bytes_max=1 << 17, text_bytes_max=4 * TEXT_CHARACTERS_MAX, items_max=512))
-
-
-class State(Enum):
-    ABSENT = "absent"  # the node runs no member
-    INSTALLING = "installing"
-    COPYING = "copying"  # it creates its data directory
-    STARTING = "starting"  # or it has stopped answering
-    RUNNING = "running"
-    BROKEN = "broken"  # only a new copy can help
-    STOPPED = "stopped"  # a primary that does not start again in this epoch
-    DIVERGED = "diverged"  # a former primary that may not be rewound yet
-    REWINDING = "rewinding"
 
 
 class IndexPhase(Enum):
@@ -50,12 +38,6 @@ class IndexState:
     index: str = ""  # the first of them, if they are known
     count: int = 0
     why: str = ""
-
-
-WalEnd = tuple[int, int]
-"""A timeline and a position. Of two copies, the one with the higher value has every commit that both were sent."""
-
-UNKNOWN_END = (0, 0)
 
 
 @MESSAGES.message("postgres.report")
@@ -84,57 +66,11 @@ class Report:
     archive_lag_s: int = 0  # the age of the oldest of them
     base_backup_ms: int = 0  # on the primary, when the latest base backup ended; 0 if there is none or it is unknown
     indexes: tuple[IndexState, ...] = added(30, ())  # on a primary that admits clients
-    wal_end: WalEnd = added(STAR_LEVEL, UNKNOWN_END)  # of a replica that is cut off, or a cleanly stopped primary
+    wal_end: LogEnd = added(STAR_LEVEL, UNKNOWN_END)  # of a replica that is cut off, or a cleanly stopped primary
     has_failed: bool = added(STAR_LEVEL, False)  # its process has crashed and is not back yet, or its disk hangs
     departure: str = added(STAR_LEVEL, "")  # why it is about to stop, as in "n2 is stopping"
     damaged: tuple[str, ...] = added(STAR_LEVEL, ())  # the members in whose files it found wrong checksums
     is_newer: bool = added(PAIR_LEVEL, False)  # it has WAL that the primary once sent, but no longer has
-
-
-class Standing(Enum):
-    STAYING = "staying"
-    STOPPING = "stopping"  # `freecloud down`; it is expected back
-    LEAVING = "leaving"  # `freecloud nodes drain`, or the node is part-time
-    GONE = "gone"  # removed from the mesh
-
-
-@dataclass(frozen=True, slots=True)
-class Host:
-    """A trusted node as a place for a member."""
-
-    name: str
-    standing: Standing = Standing.STAYING
-    is_durable: bool = True  # it keeps its disk, and is neither metered nor sleeping
-    zone: str = ""
-    memory_index: int = 0  # at which it last returned without its Raft log, perhaps from an old copy of its disk
-    is_part_time: bool = False
-
-    @property
-    def condition(self) -> str:
-        """The word for its standing in a message, as in "n2 is leaving"."""
-        return "part-time" if self.is_part_time else self.standing.value
-
-
-def hosts_of(state: LedgerState) -> Mapping[NodeId, Host]:
-    """Describe the trusted members of the mesh, including removed ones."""
-    hosts = {}
-    for node, member in state.members.items():
-        if member.is_part_time and member.status is not MemberStatus.REMOVED:
-            standing = Standing.LEAVING
-        elif member.status is MemberStatus.DRAINING:
-            standing = Standing.STOPPING if is_stopping(member) else Standing.LEAVING
-        else:
-            standing = Standing.STAYING if member.status is MemberStatus.ACTIVE else Standing.GONE
-        if member.trusted:
-            memory_index = state.log_resets[node].index if node in state.log_resets else 0
-            is_durable = member.is_always_on and member.seen_alive
-            hosts[node] = Host(member.name, standing, is_durable, member.zone, memory_index, member.is_part_time)
-    return hosts
-
-
-def may_be_outdated(server: Server, member: Member, host: Host) -> bool:
-    """Check whether a member's disk may have gone back in time, so that other copies must be preferred."""
-    return member.index < host.memory_index and not (server.is_alone and member == server.primary)
 
 
 NOBODY = "nobody"

@@ -9,10 +9,12 @@ from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from math import inf
 
-from consensus.ledger.features.postgres_records import ChangeChain, Member, Server, Step
+from consensus.ledger.features.postgres_records import ChangeChain, Server
+from consensus.ledger.features.replica_sets import Member, Step
 from consensus.ledger.main_node import Pair
 from mesh.names import NodeId
-from scheduler.postgres.model import Host, Report, Standing, State, may_be_outdated
+from scheduler.postgres.model import Report
+from scheduler.replication.model import Host, Standing, State, may_be_outdated
 
 FRESH_S = 3.0
 """A report counts for this long."""

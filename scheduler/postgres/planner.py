@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from consensus.ledger.features.postgres_records import ChangeChain, Keep, Member, Origin, Server, Step
-from consensus.ledger.features.postgres_replication import CHAIN_MAX
+from consensus.ledger.features.postgres_records import ChangeChain, Origin, Server
+from consensus.ledger.features.replica_sets import Keep, Member, Step
+from consensus.ledger.features.replica_sets import CHAIN_MAX
 from consensus.ledger.main_node import Pair
 from mesh.names import NodeId
 from scheduler.postgres import star
-from scheduler.postgres.model import Host, Report, Standing
+from scheduler.postgres.model import Report
+from scheduler.replication.model import Host, Standing
 from scheduler.postgres.observations import PRIMARY_DOWN_S, REPLACE_SPARE_S, REPLACE_STANDBY_S, Observations, Symptom
 
 DETACH_S, DETACH_FAILED_S = 4.0, 1.0

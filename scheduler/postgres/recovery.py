@@ -6,12 +6,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from types import MappingProxyType
 
-from consensus.ledger.features.postgres_records import PAIR_LEVEL, Keep, Member, Origin, Retired
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, Origin
+from consensus.ledger.features.replica_sets import Keep, Member, Retired
 from mesh.dataclass import dataclass
 from mesh.levels import GATE
 from mesh.names import NodeId
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import UNKNOWN_END, State
+from scheduler.replication.model import UNKNOWN_END, State
 
 WalEnds = Mapping[str, tuple[int, int]]
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from consensus.ledger.features.postgres_records import Member, Server
+from consensus.ledger.features.postgres_records import Server
+from consensus.ledger.features.replica_sets import Member
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from scheduler.postgres.model import Duty, wire_name

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.features.postgres_records import ChangeChain, Keep, Member, Step
-from scheduler.postgres.model import UNKNOWN_END, Standing, State
+from consensus.ledger.features.postgres_records import ChangeChain
+from consensus.ledger.features.replica_sets import Keep, Member, Step
+from scheduler.replication.model import UNKNOWN_END, Standing, State
 from scheduler.postgres.observations import (
     DISK_FULL_S,
     PRIMARY_DOWN_S,

@@ -14,15 +14,8 @@ from dataclasses import replace
 from itertools import count
 from math import inf
 
-from consensus.ledger.features.postgres_records import (
-    STAR_LEVEL,
-    ChangeChain,
-    CreateServer,
-    ForceRecovery,
-    Member,
-    Step,
-    for_postgres,
-)
+from consensus.ledger.features.postgres_records import STAR_LEVEL, ChangeChain, CreateServer, ForceRecovery, for_postgres
+from consensus.ledger.features.replica_sets import Member, Step
 from consensus.ledger.ledger_entries import (
     Admit,
     ChangeMember,
@@ -33,7 +26,7 @@ from consensus.ledger.ledger_entries import (
     RemoveMember,
 )
 from consensus.ledger.records import UNTIL_RESTARTED
-from scheduler.postgres.model import UNKNOWN_END, Standing, hosts_of
+from scheduler.replication.model import UNKNOWN_END, Standing, hosts_of
 from scheduler.postgres.planner import Planner
 from tests.sim.postgres_node import Node, Rules, contains
 from tests.unit.consensus.test_ledger_postgres import FILES, PLATFORM

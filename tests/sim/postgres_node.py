@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
-from consensus.ledger.features.postgres_records import PAIR_LEVEL, ConfirmEpoch, Deleted, Keep, Member, Origin
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, ConfirmEpoch, Deleted, Origin
+from consensus.ledger.features.replica_sets import Keep, Member
 from consensus.raft.messages import configuration_of
 from scheduler.postgres.lease import LEASE_S, PrimaryLease
-from scheduler.postgres.model import UNKNOWN_END, Report, State, duty_of, wire_name
+from scheduler.postgres.model import Report, duty_of, wire_name
+from scheduler.replication.model import UNKNOWN_END, State
 from tests.unit.consensus.test_ledger_state import member
 
 

@@ -15,7 +15,7 @@ from consensus.raft.quorum import can_continue, is_quorum
 from consensus.raft.solo import without_second
 from scheduler.postgres.departures import stop_pending
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import Standing
+from scheduler.replication.model import Standing
 from tests.sim.postgres import World
 from tests.sim.postgres_node import contains
 

@@ -7,15 +7,8 @@ from math import inf
 
 import pytest
 
-from consensus.ledger.features.postgres_records import (
-    LEVEL,
-    STAR_LEVEL,
-    ChangeChain,
-    ForceRecovery,
-    Member,
-    Origin,
-    Step,
-)
+from consensus.ledger.features.postgres_records import LEVEL, STAR_LEVEL, ChangeChain, ForceRecovery, Origin
+from consensus.ledger.features.replica_sets import Member, Step
 from scheduler.postgres.health import Health
 from scheduler.postgres.recovery import sources, why_not_needed
 from tests.sim.postgres import TICK_S, World

@@ -7,9 +7,9 @@ from math import inf
 
 import pytest
 
-from consensus.ledger.features.postgres_records import Keep, Step
+from consensus.ledger.features.replica_sets import Keep, Step
 from scheduler.postgres.departures import stop_obstacle
-from scheduler.postgres.model import State
+from scheduler.replication.model import State
 from tests.sim.postgres import TICK_S
 from tests.sim.postgres_node import Rules, contains
 from tests.sim.postgres_pair import PairWorld

@@ -17,6 +17,7 @@ FUNCTION_LINES_MAX = 60
 MACHINES = (
     "gossip/*.py",
     "scheduler/postgres/*.py",
+    "scheduler/replication/*.py",
     "daemon/postgres/status_updates.py",
     "consensus/ledger/features/postgres.py",
     "daemon/apps/projects/schedule.py",

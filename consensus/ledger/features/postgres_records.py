@@ -6,9 +6,9 @@ from enum import Enum
 
 from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.ledger_entries import ForPart
-from mesh.added_fields import added, added_members
+from mesh.added_fields import added
 from mesh.dataclass import dataclass
-from mesh.names import NodeId
+from consensus.ledger.features.replica_sets import Keep, Member, ReplicaSet, Retired, Step
 from mesh.versioned import Codec, Limits
 
 PART = "postgres"
@@ -38,42 +38,8 @@ class Origin(Enum):
     ARCHIVE = "archive"  # from the latest base backup and the archived WAL
 
 
-class Keep(Enum):
-    """The condition for keeping the data directory of a former member."""
-
-    NO = "no"
-    UNTIL_IN_SYNC = "until-in-sync"
-    ALWAYS = "always"  # it may hold commits that the server lacks, so only a user deletes it
-
-
 @dataclass(frozen=True, slots=True)
-class Member:
-    """One copy of the server's data, and the PostgreSQL process that runs on it."""
-
-    id: str  # random; a new copy always gets a new id
-    node: NodeId
-    index: int = 0  # of the entry that added it
-
-
-@dataclass(frozen=True, slots=True)
-class Retired:
-    """The data directory of a former member, until its node has deleted it."""
-
-    id: str
-    node: NodeId
-    keep: Keep
-    since_ms: int = 0
-    awaits_replica: bool = added(PAIR_LEVEL, False)  # a primary that runs alone does not end `UNTIL_IN_SYNC`
-    reason: str = added(PAIR_LEVEL, "")  # why it may hold commits that the server lacks, unless a user gave them up
-
-    @property
-    def is_kept(self) -> bool:
-        """Whether the copy stays for an unknown time, so that a user sees it and may discard it."""
-        return self.keep is Keep.ALWAYS or (self.keep is Keep.UNTIL_IN_SYNC and self.awaits_replica)
-
-
-@dataclass(frozen=True, slots=True)
-class Server:
+class Server(ReplicaSet):
     """The mesh's managed PostgreSQL server."""
 
     id: str
@@ -99,40 +65,8 @@ class Server:
     is_behind: bool = added(PAIR_LEVEL, False)  # the joiner is a former replica, without the commits since it left
 
     @property
-    def primary(self) -> Member:
-        return self.chain[0]
-
-    @property
-    def standby(self) -> Member | None:
-        return self.chain[1] if len(self.chain) > 1 else None
-
-    @property
-    def spare(self) -> Member | None:
-        return self.chain[2] if len(self.chain) > 2 else None
-
-    @property
-    def replicas(self) -> tuple[Member, ...]:
-        return self.chain[1:]
-
-    @property
     def synchronous(self) -> tuple[Member, ...]:
-        """The replicas of which one must have a commit before it is acknowledged."""
         return self.chain[1:] if self.is_star else self.chain[1:2]
-
-    @property
-    def copies(self) -> tuple[Member, ...]:
-        """The members whose files are complete, and may be the last ones with an acknowledged commit."""
-        return self.members if self.is_rejoining or self.is_behind else self.chain
-
-    @property
-    def is_held(self) -> bool:
-        """Whether the primary must stop and stay stopped, because another member is about to replace it."""
-        return bool(self.successor) or self.is_cut_off
-
-    @property
-    def members(self) -> tuple[Member, ...]:
-        """The chain, followed by the joiner."""
-        return self.chain if self.joiner is None else (*self.chain, self.joiner)
 
     @property
     def version(self) -> str:
@@ -145,9 +79,6 @@ class Server:
     @property
     def has_postgis(self) -> bool:
         return any(file.parts[0] == "postgis" for file in self.files)
-
-    def member_on(self, node: NodeId) -> Member | None:
-        return next((member for member in self.members if member.node == node), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,24 +108,6 @@ class ConfirmEpoch:
 
     member: str
     epoch: int
-
-
-@added_members(PAIR_LEVEL, "DETACH")
-class Step(Enum):
-    """The changes of the chain that lose no acknowledged commit."""
-
-    PROMOTE = "promote"  # a replica takes the primary's place
-    SWAP = "swap"  # the standby and the spare of a chain change places
-    REMOVE = "remove"  # a member other than the primary leaves
-    COPY = "copy"  # a new member becomes the joiner
-    ADMIT = "admit"  # the joiner is added to the end of the chain
-    RUN_ALONE = "run-alone"  # a primary without a standby stops waiting for one
-    RELOCATE = "relocate"  # a new member replaces a primary that has not created its data directory
-    CONVERT = "convert"  # a chain becomes a star; the steps below are those of a star
-    HAND_OVER = "hand-over"  # the primary stops cleanly, so that its replicas get all of its WAL
-    CUT_OFF = "cut-off"  # the replicas stop streaming, and report where their WAL ends
-    RESUME = "resume"  # a hand-over or a cut-off is given up
-    DETACH = "detach"  # the only replica becomes the joiner, and the primary runs alone
 
 
 @POSTGRES.message("postgres.change")

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from consensus.ledger.features.postgres_records import ChangeChain, Member, Origin, Server, Step
-
-CHAIN_MAX = 3
+from consensus.ledger.features.postgres_records import ChangeChain, Origin, Server
+from consensus.ledger.features.replica_sets import Member, Step
+from consensus.ledger.features.replica_sets import CHAIN_MAX
 
 
 def after_step(server: Server, change: ChangeChain, index: int) -> Server | None:

@@ -8,6 +8,7 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import ForPart
 from mesh.added_fields import added, added_members
+from consensus.ledger.features.replica_sets import Member, MemberChange, ReplicaSet, Retired
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
@@ -30,15 +31,20 @@ class Reason(Enum):
     CHANGE = "change"  # soon after a change, ahead of the schedule
 
 
+@added_members(31, "CONVERT")
 class OperationKind(Enum):
     MOVE = "move"
     RESTORE = "restore"
     IMPORT = "import"
     RECOVER = "recover"
+    CONVERT = "convert"  # puts plain folders into a new store, whose member id is the operation's id
 
 
 class Phase(Enum):
-    """The steps of an operation, in order. Only a move begins with the first, and a recovery ends after the second."""
+    """The steps of an operation, in order.
+
+    Only a move and a conversion begin with the first. A conversion skips the second, and a recovery ends after it.
+    """
 
     SAVING = "saving"  # the volumes' node takes a snapshot while the app runs
     COPYING = "copying"  # the target fills new folders while the app runs
@@ -54,6 +60,7 @@ class Volume:
     saved_ms: int = 0  # when the content was last known to equal that snapshot; 0: never
     used_bytes: int = 0
     is_imported: bool = False  # and not saved since
+    is_replicated: bool = added(31, False)  # the folder is in the app's store
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +111,28 @@ class VolumeOperation:
     started_ms: int = 0
     replaced: int = 0  # the number of its final snapshot
     unsaved: str = ""  # why that snapshot failed; the old folders are then kept
+    is_replicated: bool = added(31, False)  # an import creates its volume, if that is new, in the app's store
+
+
+@dataclass(frozen=True, slots=True)
+class Replication(ReplicaSet):
+    """The members that each have a store with an app's replicated volumes."""
+
+    id: str  # of the conversion that created the first store; every store records it
+    chain: tuple[Member, ...]  # the primary and its standbys
+    joiner: Member | None = None  # is catching up, and acknowledges nothing
+    epoch: int = 1  # raised by every start of a primary, and every change of who may acknowledge its commits
+    revision: int = 1  # raised by every change of the members, of the epoch or of `in_sync`
+    in_sync: bool = False  # every acknowledged commit is on one of the standbys, as the primary has confirmed
+    is_alone: bool = True  # commits wait for no standby; otherwise they wait even if the chain has none
+    successor: str = ""  # the id of the standby that the primary is stopping for
+    is_cut_off: bool = False  # no member streams, so that the standbys can be compared
+    is_rejoining: bool = False  # the joiner is a former primary
+    is_behind: bool = False  # the joiner is a former standby, without the commits since it left
+    changed_ms: int = 0  # when a step last raised the epoch, or a hand-over began
+    reason: str = ""  # why
+    has_owners: bool = False  # the files have the owners of containers, so a primary needs their range of ids
+    move: VolumeOperation | None = None  # the requested move of the primary, until it has an `Outcome`
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +149,7 @@ class AppVolumes:
     operation: VolumeOperation | None = None
     problem: str = ""  # as reported by the node, such as a missing folder or a failed snapshot
     port: int = added(31, 0)  # the $PORT of a process app; 0: none is recorded
+    replication: Replication | None = added(31, None)  # its primary is on `node`
 
     def volume(self, name: str) -> Volume | None:
         return next((volume for volume in self.volumes if volume.name == name), None)
@@ -145,8 +175,22 @@ class AppVolumes:
 
     @property
     def is_held(self) -> bool:
-        """Whether an operation forbids writing to the volumes."""
+        """Whether an operation or a change of the primary forbids writing to the volumes."""
+        if self.replication is not None and self.replication.is_held:
+            return True
         return self.operation is not None and self.operation.phase in (Phase.STOPPING, Phase.FINISHING)
+
+    @property
+    def is_fully_replicated(self) -> bool:
+        """Whether the store has all volumes. Only then can a member on another node become the primary."""
+        return self.replication is not None and all(volume.is_replicated for volume in self.volumes)
+
+    def fills_store(self, name: str) -> bool:
+        """Check whether the operation in progress puts this volume's new folder inside the store."""
+        if self.operation is None or self.operation.kind not in (OperationKind.RESTORE, OperationKind.IMPORT):
+            return False
+        volume = self.volume(name)
+        return self.operation.is_replicated if volume is None else volume.is_replicated
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,11 +205,21 @@ class Leftover:
     since_ms: int = 0
     expires_ms: int = added(31, 0)  # of a replica's files: when their node discards them
     size_bytes: int = added(31, 0)  # of a replica's files
+    is_replicated: bool = added(31, False)  # it is in the app's store, and `node` follows the primary
 
     @property
     def awaits_user(self) -> bool:
         """Whether it stays until a user deletes it."""
         return self.is_kept and not self.expires_ms
+
+
+@dataclass(frozen=True, slots=True)
+class RetiredStore:
+    """The store of a former member, until its node has deleted it."""
+
+    app: str
+    replication: str  # the id of the `Replication` that it belonged to; "" if that is unknown
+    copy: Retired
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +265,7 @@ class AddVolume:
     app: str
     name: str
     folder: str
+    replication: str = added(31, "")  # the id of the `Replication` in whose store it has synced the folder
 
 
 @VOLUMES.message(
@@ -267,6 +322,7 @@ class AdvanceOperation:
     app: str
     operation: str
     phase: Phase
+    has_owners: bool = added(31, False)  # of the store that a conversion has created
 
 
 @VOLUMES.message("volumes.abort")
@@ -316,6 +372,87 @@ class Tidied:
     repositories: tuple[str, ...] = ()
 
 
+@VOLUMES.message("volumes.change-members", level=31)
+@dataclass(frozen=True, slots=True)
+class ChangeMembers:
+    """Takes one of the planner's steps."""
+
+    app: str
+    replication: str
+    revision: int  # that the proposer saw
+    change: MemberChange
+
+
+@VOLUMES.message("volumes.confirm", level=31)
+@dataclass(frozen=True, slots=True)
+class ConfirmBarrier:
+    """Says that the primary commits only with this epoch's standbys, and that one of them has all earlier commits."""
+
+    app: str
+    member: str
+    epoch: int
+
+
+@VOLUMES.message("volumes.restart", level=31)
+@dataclass(frozen=True, slots=True)
+class RestartPrimary:
+    """Begins the epoch after this one, for a new process of the primary. It leaves `in_sync` as it is."""
+
+    app: str
+    member: str
+    epoch: int
+
+
+@VOLUMES.message("volumes.force-primary", level=31)
+@dataclass(frozen=True, slots=True)
+class ForcePrimary:
+    """Makes one store the only member, although it may lack acknowledged commits. The other stores are kept."""
+
+    app: str
+    replication: str
+    revision: int
+    member: Member  # a member or a kept store, which its node has found to be complete
+
+
+@VOLUMES.message("volumes.set-owners", level=31)
+@dataclass(frozen=True, slots=True)
+class SetOwners:
+    """Changes `Replication.has_owners`. Only the primary's node may."""
+
+    app: str
+    member: str
+    has_owners: bool
+
+
+@VOLUMES.message("volumes.request-move", level=31)
+@dataclass(frozen=True, slots=True)
+class RequestMove:
+    """Asks the planner to make a node the primary. `AbortOperation` withdraws the request."""
+
+    app: str
+    epoch: int  # of the volumes, as the proposer saw it
+    operation: VolumeOperation  # of the kind MOVE
+
+
+@VOLUMES.message("volumes.discard-stores", level=31)
+@dataclass(frozen=True, slots=True)
+class DiscardStores:
+    """Lets their nodes delete stores that were kept."""
+
+    app: str
+    ids: tuple[str, ...]
+
+
+@VOLUMES.message("volumes.tidied-stores", level=31)
+@dataclass(frozen=True, slots=True)
+class TidiedStores:
+    """Reports the stores that the proposer has deleted, and those that it has but the cluster state does not know."""
+
+    app: str
+    deleted: tuple[str, ...] = ()
+    found: tuple[str, ...] = ()
+
+
 @VOLUMES.message(
     "volumes.state", version=2, upgrades={1: _in_state(_with_ownership)}, downgrades={1: _in_state(_without_ownership)}
 )
@@ -325,7 +462,10 @@ class VolumesSnapshot:
     leftovers: tuple[Leftover, ...] = ()
     outcomes: tuple[Outcome, ...] = ()
     dead_repositories: tuple[str, ...] = ()
+    retired: tuple[RetiredStore, ...] = added(31, ())
 
+
+MembersEntry = ChangeMembers | ConfirmBarrier | RestartPrimary | ForcePrimary | SetOwners
 
 VolumeChange = (
     AddVolume
@@ -339,6 +479,10 @@ VolumeChange = (
     | DropSnapshots
     | DiscardLeftovers
     | Tidied
+    | MembersEntry
+    | RequestMove
+    | DiscardStores
+    | TidiedStores
 )
 
 

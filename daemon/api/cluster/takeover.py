@@ -7,7 +7,7 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.features.postgres_records import Keep
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.records import Member
 from daemon.api.operations import LazyHandler, Operation
 from daemon.api.services import Services

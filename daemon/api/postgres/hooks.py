@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.ledger.features.moves import Phase
-from consensus.ledger.features.postgres_records import Keep
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.records import Member
 from daemon.api.services import NodeHooks, Progress, Recovery, Services
 from daemon.cluster.stop_report import StopReport

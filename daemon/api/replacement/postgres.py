@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from consensus.ledger.features.postgres_records import Keep, Origin
+from consensus.ledger.features.postgres_records import Origin
+from consensus.ledger.features.replica_sets import Keep
 from daemon.api.replacement.plan import Plan, Step
 from daemon.api.services import Services
 from daemon.cluster.member_status import live_members

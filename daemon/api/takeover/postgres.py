@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import secrets
 
-from consensus.ledger.features.postgres_records import PAIR_LEVEL, ForceRecovery, Keep, Member, Origin, Server
+from consensus.ledger.features.postgres_records import PAIR_LEVEL, ForceRecovery, Origin, Server
+from consensus.ledger.features.replica_sets import Keep, Member
 from daemon.api.cluster.takeover import answers
 from daemon.api.services import Services
 from daemon.api.takeover.files import system_objects
@@ -25,7 +26,8 @@ from mesh.levels import GATE
 from scheduler.postgres import archive
 from scheduler.postgres.archive import Replay
 from scheduler.postgres.health import RECOVER, SEE_STATUS
-from scheduler.postgres.model import UNKNOWN_END, WalEnd
+from scheduler.replication.model import UNKNOWN_END
+from consensus.ledger.features.replica_sets import LogEnd
 
 START_S = 300.0
 
@@ -70,7 +72,7 @@ async def choose(services: Services, server: Server) -> Choice:
     return Choice(f"is rebuilt from its archive, because {why}", new, Origin.ARCHIVE, replay.until_ms)
 
 
-async def _best_copy(services: Services, server: Server) -> tuple[WalEnd, Member | None]:
+async def _best_copy(services: Services, server: Server) -> tuple[LogEnd, Member | None]:
     """Find this node's complete copy with the most WAL. One that an earlier recovery has kept is of another history."""
     found = await inspect_here(services.postgres.node.context, Inspect(0))
     ends = {id_: (timeline, position) for id_, timeline, position in found.wal_ends}
@@ -92,7 +94,7 @@ async def _complete_replay(services: Services, server: Server) -> Replay | None:
     return replays[-1] if replays else None
 
 
-def _is_ahead(replay: Replay, server: Server, end: WalEnd) -> bool:
+def _is_ahead(replay: Replay, server: Server, end: LogEnd) -> bool:
     """Check whether the archive's WAL goes beyond that of a copy. Only the current generation's can be compared."""
     position = (replay.last + 1) * archive.SEGMENT_BYTES + (replay.tail[-1].end if replay.tail else 0)
     last_name = replay.tail[-1].segment if replay.tail else replay.history.name_of(replay.last)

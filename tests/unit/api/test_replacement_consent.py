@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from consensus.ledger.features.postgres_records import Member
+from consensus.ledger.features.replica_sets import Member
 from daemon.api.replacement import postgres
 from daemon.api.replacement.plan import Plan
 from daemon.postgres import recovery

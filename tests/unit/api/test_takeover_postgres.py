@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Member
 from daemon.api.takeover import postgres
 from daemon.cluster.sync_times import Synced
 from scheduler.postgres.archive import SEGMENT_BYTES, Base, History, Replay

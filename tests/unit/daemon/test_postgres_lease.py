@@ -8,13 +8,15 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Member
 from consensus.raft.messages import Configuration
 from daemon.postgres import lease_renewal
 from daemon.postgres.lease_renewal import IDLE_S, LeaseRenewal
 from mesh.errors import FreecloudError
 from query.attached import shared_lease
-from scheduler.postgres.lease import LEASE_S, PrimaryLease, can_be_replaced
+from scheduler.postgres.lease import LEASE_S, PrimaryLease
+from scheduler.replication.model import can_be_replaced
 
 A, B, C = (Member(name, name) for name in "abc")
 SERVER = Server("s", "linux-64", (), (A, B, C), origin=Origin.EXISTING)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.ledger.features.postgres_records import Member
+from consensus.ledger.features.replica_sets import Member
 from daemon.postgres.router import TUNNELS_MAX, Router
 from mesh.errors import ExhaustedError
 

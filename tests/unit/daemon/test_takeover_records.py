@@ -10,7 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Member
 from daemon.cluster.fencing import move_aside
 from daemon.cluster.set_aside import SUFFIX, keep_content, set_aside_folders
 from daemon.cluster.sync_times import SyncTimes, copy_in_sync

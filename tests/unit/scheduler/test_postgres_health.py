@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.postgres_records import Keep, Member, Origin, Retired, Server
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Keep, Member, Retired
 from consensus.ledger.main_node import Pair
 from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.postgres_rules import check_postgres
@@ -20,7 +21,8 @@ from scheduler.postgres.departures import (
     stop_warning,
 )
 from scheduler.postgres.health import Health
-from scheduler.postgres.model import Host, IndexPhase, IndexState, Report, Standing, State
+from scheduler.postgres.model import IndexPhase, IndexState, Report
+from scheduler.replication.model import Host, Standing, State
 from scheduler.postgres.recovery import sources, why_not_needed
 
 FILES = (LockedFile("linux-64/postgresql-18.1-h0.conda", b"", 1),)

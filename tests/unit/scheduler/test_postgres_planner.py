@@ -7,11 +7,13 @@ from itertools import pairwise
 
 import pytest
 
-from consensus.ledger.features.postgres_records import Member, Origin, Server, Step
+from consensus.ledger.features.postgres_records import Origin, Server
+from consensus.ledger.features.replica_sets import Member, Step
 from consensus.ledger.features.postgres_replication import after_step
 from mesh.errors import UsageError
 from scheduler.postgres.archive import SEGMENT_BYTES
-from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of
+from scheduler.postgres.model import NOBODY, Report, duty_of
+from scheduler.replication.model import Host, Standing, State
 from scheduler.postgres.planner import Planner
 from scheduler.postgres.settings import (
     SETTINGS,

@@ -20,8 +20,8 @@ from mesh.errors import ConflictError, FreecloudError, RefusedError, UsageError
 from scheduler.postgres.extensions import POSTGIS
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import IndexPhase
-from scheduler.replication.model import State
 from scheduler.postgres.settings import SETTINGS, find_setting, format_setting, parse_setting, within_memory
+from scheduler.replication.model import State
 
 RESTART_S = 180.0
 EXTENSION_S = 120.0

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.replica_sets import Member
+from consensus.ledger.features.replica_sets import LogEnd, Member
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.programs import Command, Programs
 from daemon.postgres.sessions import local_session
@@ -17,7 +17,6 @@ from mesh import file_checks
 from query.pgwire.scram import SALT_BYTES, make_verifier
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.postgres.model import wire_name
-from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import HBA, SUPERUSER
 from scheduler.volumes.folders import sync_path
 from scheduler.volumes.links import give_volume

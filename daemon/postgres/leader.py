@@ -8,16 +8,15 @@ from math import inf
 import trio
 
 from consensus.ledger.features.postgres_records import ChangeChain, Server
-from consensus.ledger.features.replica_sets import Step
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Step
 from consensus.ledger.leadership import Term, while_leading
 from daemon.base.clock import deadline_in
 from daemon.cluster.takeover_mark import active_mark
 from daemon.postgres.context import PostgresContext
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
-from scheduler.replication.model import Standing, State, hosts_of
 from scheduler.postgres.planner import Planner
+from scheduler.replication.model import Standing, State, hosts_of
 
 POLL_EVERY_S, BUSY_POLL_EVERY_S = 1.0, 0.25
 HELD_POLL_EVERY_S = 0.04

@@ -12,7 +12,7 @@ import trio
 
 from consensus.ledger.features.packages import LockedFile
 from consensus.ledger.features.postgres_records import Server
-from consensus.ledger.features.replica_sets import Member
+from consensus.ledger.features.replica_sets import LogEnd, Member
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
 from daemon.postgres.isolation import wait_for_isolation
@@ -26,9 +26,8 @@ from daemon.postgres.watch import Watch
 from mesh.backoff import Backoff
 from mesh.errors import FailedError, FreecloudError, UnavailableError
 from scheduler.postgres.model import Duty, Report, duty_of
-from scheduler.replication.model import UNKNOWN_END, State
-from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import configuration, restarts_in_place, startup_values
+from scheduler.replication.model import UNKNOWN_END, State
 from scheduler.runtimes.shim_log import RotatedLog
 
 RESTART_FIRST_S, RESTART_MAX_S, STABLE_S = 0.25, 15.0, 20.0

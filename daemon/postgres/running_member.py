@@ -16,7 +16,7 @@ from math import inf
 import trio
 
 from consensus.ledger.features.postgres_records import ConfirmEpoch, Origin, Server, Settings
-from consensus.ledger.features.replica_sets import Member
+from consensus.ledger.features.replica_sets import LogEnd, Member
 from daemon.base.clock import deadline_in
 from daemon.postgres.archive_spool import Spool
 from daemon.postgres.archiver import Archiver
@@ -32,9 +32,8 @@ from daemon.postgres.sessions import Session, local_session
 from daemon.postgres.stalls import Stalls
 from mesh.errors import FreecloudError, UnavailableError
 from scheduler.postgres.model import Duty, Report, duty_of, wire_name
-from scheduler.replication.model import UNKNOWN_END, State
-from consensus.ledger.features.replica_sets import LogEnd
 from scheduler.postgres.settings import Machine, configuration
+from scheduler.replication.model import UNKNOWN_END, State
 
 AGAIN_S = 0.25
 CHECK_AGAIN_S = 0.02

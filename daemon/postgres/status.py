@@ -22,8 +22,8 @@ from mesh.errors import FreecloudError, UnavailableError, UsageError
 from mesh.names import NodeId
 from scheduler.postgres.archive import window_of
 from scheduler.postgres.health import Health
-from scheduler.replication.model import State
 from scheduler.postgres.settings import SETTINGS, connection_limit
+from scheduler.replication.model import State
 
 ARCHIVE_S = 3.0
 

@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.ledger.features.postgres_records import Origin
-from consensus.ledger.features.replica_sets import Keep, Member, Retired
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Member, Retired
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
-from scheduler.replication.model import Standing, State
 from scheduler.postgres.settings import ALONE_ARCHIVE_S
+from scheduler.replication.model import Standing, State
 
 STOP_LAG_BYTES_MAX = 16 << 20
 """A replica that is further behind would prolong a switchover, or the commits that then wait for it."""

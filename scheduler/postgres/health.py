@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from consensus.ledger.features.postgres_records import Origin, Server
-from consensus.ledger.features.replica_sets import Keep, Member, Retired
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Member, Retired
 from consensus.ledger.main_node import Pair
 from mesh.dataclass import dataclass
 from mesh.names import NodeId

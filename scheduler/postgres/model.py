@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from consensus.ledger.features.postgres_records import PAIR_LEVEL, STAR_LEVEL, Server
-from consensus.ledger.features.replica_sets import Member
-from consensus.ledger.records import MemberStatus
-from consensus.ledger.voters import is_stopping
+from consensus.ledger.features.replica_sets import LogEnd, Member
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
-from consensus.ledger.features.replica_sets import LogEnd
-from scheduler.replication.model import UNKNOWN_END, State
-from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
+from scheduler.replication.model import UNKNOWN_END, State
 
 TEXT_CHARACTERS_MAX = 600
 

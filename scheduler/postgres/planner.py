@@ -12,14 +12,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from consensus.ledger.features.postgres_records import ChangeChain, Origin, Server
-from consensus.ledger.features.replica_sets import Keep, Member, Step
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Member, Step
 from consensus.ledger.main_node import Pair
 from mesh.names import NodeId
 from scheduler.postgres import star
 from scheduler.postgres.model import Report
-from scheduler.replication.model import Host, Standing
 from scheduler.postgres.observations import PRIMARY_DOWN_S, REPLACE_SPARE_S, REPLACE_STANDBY_S, Observations, Symptom
+from scheduler.replication.model import Host, Standing
 
 DETACH_S, DETACH_FAILED_S = 4.0, 1.0
 """The times for which commits in a mesh of two wait for a replica that does not stream, and for one that has failed."""

@@ -9,7 +9,6 @@ from dataclasses import replace
 
 from consensus.ledger.features.postgres_records import ChangeChain
 from consensus.ledger.features.replica_sets import Keep, Member, Step
-from scheduler.replication.model import UNKNOWN_END, Standing, State
 from scheduler.postgres.observations import (
     DISK_FULL_S,
     PRIMARY_DOWN_S,
@@ -19,6 +18,7 @@ from scheduler.postgres.observations import (
     Symptom,
 )
 from scheduler.postgres.wal import end_of_commits
+from scheduler.replication.model import UNKNOWN_END, Standing, State
 
 PRIMARY_SILENT_S = 3.5
 """The timeout for a primary whose node does not answer. `daemon.postgres.isolation` stops such a primary sooner."""

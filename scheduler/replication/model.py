@@ -94,5 +94,3 @@ def can_be_replaced(group: ReplicaSet, raft: Configuration) -> bool:
     # A joint configuration may end as either of its halves.
     halves = (raft.voters, raft.main), (raft.voters_outgoing, raft.main_outgoing)
     return bool(group.replicas) and any(decide_without_primary(*half) for half in halves)
-
-

@@ -14,7 +14,13 @@ from dataclasses import replace
 from itertools import count
 from math import inf
 
-from consensus.ledger.features.postgres_records import STAR_LEVEL, ChangeChain, CreateServer, ForceRecovery, for_postgres
+from consensus.ledger.features.postgres_records import (
+    STAR_LEVEL,
+    ChangeChain,
+    CreateServer,
+    ForceRecovery,
+    for_postgres,
+)
 from consensus.ledger.features.replica_sets import Member, Step
 from consensus.ledger.ledger_entries import (
     Admit,
@@ -26,8 +32,8 @@ from consensus.ledger.ledger_entries import (
     RemoveMember,
 )
 from consensus.ledger.records import UNTIL_RESTARTED
-from scheduler.replication.model import UNKNOWN_END, Standing, hosts_of
 from scheduler.postgres.planner import Planner
+from scheduler.replication.model import UNKNOWN_END, Standing, hosts_of
 from tests.sim.postgres_node import Node, Rules, contains
 from tests.unit.consensus.test_ledger_postgres import FILES, PLATFORM
 from tests.unit.consensus.test_ledger_state import Script

@@ -8,8 +8,7 @@ from math import inf
 
 import pytest
 
-from consensus.ledger.features.replica_sets import Keep, Step
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Step
 from consensus.ledger.ledger_state import LedgerState
 from scheduler.postgres.departures import drain_pending, stop_obstacle
 from scheduler.postgres.health import Health

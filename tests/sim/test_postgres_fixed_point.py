@@ -5,12 +5,11 @@ from math import inf
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from consensus.ledger.features.replica_sets import Step
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Step
 from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.records import UNTIL_RESTARTED
-from scheduler.replication.model import hosts_of
 from scheduler.postgres.planner import REPLACE_SPARE_S
+from scheduler.replication.model import hosts_of
 from tests.sim.postgres import TICK_S, World
 from tests.tiers import sized
 

@@ -11,9 +11,32 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from consensus.ledger.features.packages import LockedFile, PackageLock, is_valid
-from consensus.ledger.features.postgres_records import LEVEL, PAIR_LEVEL, PART, POSTGRES, STAR_LEVEL, BeginDatabase, BeginGeneration, ChangeChain, ChangeDatabase, Configure, ConfirmEpoch, CreateServer, Database, Deleted, DiscardCopies, DropDatabase, ForceRecovery, Origin, PostgresSnapshot, PutDatabase, RemoveServer, Server
-from consensus.ledger.features.replica_sets import Keep, Member, Retired, Step
+from consensus.ledger.features.postgres_records import (
+    LEVEL,
+    PAIR_LEVEL,
+    PART,
+    POSTGRES,
+    STAR_LEVEL,
+    BeginDatabase,
+    BeginGeneration,
+    ChangeChain,
+    ChangeDatabase,
+    Configure,
+    ConfirmEpoch,
+    CreateServer,
+    Database,
+    Deleted,
+    DiscardCopies,
+    DropDatabase,
+    ForceRecovery,
+    Origin,
+    PostgresSnapshot,
+    PutDatabase,
+    RemoveServer,
+    Server,
+)
 from consensus.ledger.features.postgres_replication import after_step
+from consensus.ledger.features.replica_sets import Keep, Member, Retired, Step
 from consensus.ledger.ledger_entries import Refused, Result
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
 from mesh.added_fields import level_of

@@ -5,10 +5,10 @@ from __future__ import annotations
 from enum import Enum
 
 from consensus.ledger.features.packages import LockedFile
+from consensus.ledger.features.replica_sets import Keep, Member, ReplicaSet, Retired, Step
 from consensus.ledger.ledger_entries import ForPart
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
-from consensus.ledger.features.replica_sets import Keep, Member, ReplicaSet, Retired, Step
 from mesh.versioned import Codec, Limits
 
 PART = "postgres"

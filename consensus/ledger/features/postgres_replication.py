@@ -9,8 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from consensus.ledger.features.postgres_records import ChangeChain, Origin, Server
-from consensus.ledger.features.replica_sets import Member, Step
-from consensus.ledger.features.replica_sets import CHAIN_MAX
+from consensus.ledger.features.replica_sets import CHAIN_MAX, Member, Step
 
 
 def after_step(server: Server, change: ChangeChain, index: int) -> Server | None:

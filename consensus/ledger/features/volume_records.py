@@ -6,9 +6,9 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any
 
+from consensus.ledger.features.replica_sets import Member, MemberChange, ReplicaSet, Retired
 from consensus.ledger.ledger_entries import ForPart
 from mesh.added_fields import added, added_members
-from consensus.ledger.features.replica_sets import Member, MemberChange, ReplicaSet, Retired
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec, Limits

@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 
 from consensus.ledger.features.postgres_records import PAIR_LEVEL, ForceRecovery, Origin, Server
-from consensus.ledger.features.replica_sets import Keep, Member
+from consensus.ledger.features.replica_sets import Keep, LogEnd, Member
 from daemon.api.cluster.takeover import answers
 from daemon.api.services import Services
 from daemon.api.takeover.files import system_objects
@@ -27,7 +27,6 @@ from scheduler.postgres import archive
 from scheduler.postgres.archive import Replay
 from scheduler.postgres.health import RECOVER, SEE_STATUS
 from scheduler.replication.model import UNKNOWN_END
-from consensus.ledger.features.replica_sets import LogEnd
 
 START_S = 300.0
 

@@ -9,7 +9,15 @@ import pytest
 
 from consensus.ledger.features.moves import ABORTED, MOVING, BeginMove, FailMove, FinishMove, RenewMove, for_moves
 from consensus.ledger.features.ports import with_ports
-from consensus.ledger.features.postgres_records import LEVEL, BeginDatabase, ChangeDatabase, Database, PutDatabase, Server, for_postgres
+from consensus.ledger.features.postgres_records import (
+    LEVEL,
+    BeginDatabase,
+    ChangeDatabase,
+    Database,
+    PutDatabase,
+    Server,
+    for_postgres,
+)
 from consensus.ledger.features.replica_sets import Member
 from consensus.ledger.features.runs import SwitchApp, for_runs
 from consensus.ledger.ledger_entries import PutRelease, RaiseFeatureLevel, RemoveApp, SetApp

@@ -8,7 +8,27 @@ import pytest
 
 from consensus.ledger.features import postgres as ledger_postgres
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.postgres_records import LEVEL, PAIR_LEVEL, PART, STAR_LEVEL, BeginDatabase, ChangeChain, ChangeDatabase, Configure, ConfirmEpoch, CreateServer, Database, Deleted, DiscardCopies, DropDatabase, ForceRecovery, Origin, PutDatabase, RemoveServer, for_postgres
+from consensus.ledger.features.postgres_records import (
+    LEVEL,
+    PAIR_LEVEL,
+    PART,
+    STAR_LEVEL,
+    BeginDatabase,
+    ChangeChain,
+    ChangeDatabase,
+    Configure,
+    ConfirmEpoch,
+    CreateServer,
+    Database,
+    Deleted,
+    DiscardCopies,
+    DropDatabase,
+    ForceRecovery,
+    Origin,
+    PutDatabase,
+    RemoveServer,
+    for_postgres,
+)
 from consensus.ledger.features.replica_sets import Keep, Member, Step
 from consensus.ledger.ledger_entries import Admit, ForPart, OpenSession, RaiseFeatureLevel, RemoveMember
 from consensus.ledger.ledger_state import LedgerState

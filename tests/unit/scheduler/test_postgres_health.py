@@ -22,8 +22,8 @@ from scheduler.postgres.departures import (
 )
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import IndexPhase, IndexState, Report
-from scheduler.replication.model import Host, Standing, State
 from scheduler.postgres.recovery import sources, why_not_needed
+from scheduler.replication.model import Host, Standing, State
 
 FILES = (LockedFile("linux-64/postgresql-18.1-h0.conda", b"", 1),)
 BROKEN = {"state": State.BROKEN, "problem": "its data directory is missing"}

@@ -8,12 +8,11 @@ from itertools import pairwise
 import pytest
 
 from consensus.ledger.features.postgres_records import Origin, Server
-from consensus.ledger.features.replica_sets import Member, Step
 from consensus.ledger.features.postgres_replication import after_step
+from consensus.ledger.features.replica_sets import Member, Step
 from mesh.errors import UsageError
 from scheduler.postgres.archive import SEGMENT_BYTES
 from scheduler.postgres.model import NOBODY, Report, duty_of
-from scheduler.replication.model import Host, Standing, State
 from scheduler.postgres.planner import Planner
 from scheduler.postgres.settings import (
     SETTINGS,
@@ -23,6 +22,7 @@ from scheduler.postgres.settings import (
     parse_setting,
     startup_values,
 )
+from scheduler.replication.model import Host, Standing, State
 
 SILENT = None
 HUNG, BROKEN, STALLED = {"state": State.STARTING}, {"state": State.BROKEN}, {"is_streaming": False}

@@ -5,9 +5,18 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 VolumeState = Literal[
-    "in-use", "unused", "pending", "moving", "restoring", "importing", "recovering", "node-down", "problem"
+    "in-use",
+    "unused",
+    "pending",
+    "moving",
+    "restoring",
+    "importing",
+    "recovering",
+    "node-down",
+    "problem",
+    "converting",
 ]
-VolumeAction = Literal["snapshot", "move", "restore", "import", "recover"]
+VolumeAction = Literal["snapshot", "move", "restore", "import", "recover", "convert"]
 VolumePhase = Literal["saving", "copying", "stopping", "finishing", "starting", "done"]
 SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change"]
 

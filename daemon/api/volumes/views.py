@@ -17,6 +17,7 @@ STATES: dict[OperationKind, VolumeState] = {
     OperationKind.RESTORE: "restoring",
     OperationKind.IMPORT: "importing",
     OperationKind.RECOVER: "recovering",
+    OperationKind.CONVERT: "converting",
 }
 
 

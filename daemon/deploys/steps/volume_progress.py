@@ -29,7 +29,7 @@ START_S = 120.0
 VISIBLE_S = 30.0
 """The timeout for a committed operation to appear in this node's cluster state."""
 
-NOUNS = {"move": "move", "restore": "restore", "import": "import", "recover": "recovery"}
+NOUNS = {"move": "move", "restore": "restore", "import": "import", "recover": "recovery", "convert": "conversion"}
 
 
 class Progress:

@@ -17,6 +17,7 @@ WORDS = {
     OperationKind.RESTORE: ("restoring", "restored", "on"),
     OperationKind.IMPORT: ("importing", "imported", "on"),
     OperationKind.RECOVER: ("recovering", "recovered", "on"),
+    OperationKind.CONVERT: ("converting", "converted", "on"),
 }
 
 
@@ -28,10 +29,13 @@ def volume_event(
     if app is None:
         return None
     old, new = before.get(app), after.apps.get(app)
-    was, now = (None if each is None else each.operation for each in (old, new))
+    was, now = (None if each is None else each.operation or _requested_move(each) for each in (old, new))
     if was is None and now is not None:
         return f"volume.{WORDS[now.kind][0]}", _describe(app, now, name_of) + " (automatic)" * now.is_automatic
-    if was is not None and (outcome := after.outcome(was.id)) is not None:
+    outcome = None if was is None else after.outcome(was.id)
+    if (outcome is None or outcome.error) and old and new and (event := _members_event(old, new, name_of)):
+        return event
+    if was is not None and outcome is not None:
         if outcome.error:
             return "volume.failed", f"{WORDS[was.kind][0]} {_describe(app, was, name_of)}: {outcome.error}"
         return f"volume.{WORDS[was.kind][1]}", _describe(app, was, name_of)
@@ -46,6 +50,22 @@ def volume_event(
     if new.problem and new.problem != old.problem:
         return "volume.problem", f"{app}: {new.problem}"
     return None
+
+
+def _requested_move(record: AppVolumes) -> VolumeOperation | None:
+    return None if record.replication is None else record.replication.move
+
+
+def _members_event(old: AppVolumes, new: AppVolumes, name_of: Callable[[NodeId], str]) -> tuple[str, str] | None:
+    """Describe a new primary, or a change of the standbys."""
+    before, after = old.replication, new.replication
+    if before is None or after is None or before.chain == after.chain:
+        return None
+    reason = f" ({after.reason})" if after.reason else ""
+    if before.primary != after.primary:
+        return "volume.promoted", f"{new.app}: the store on {name_of(new.node)} is the primary{reason}"
+    standbys = ", ".join(name_of(each.node) for each in after.replicas) or "none"
+    return "volume.standbys", f"{new.app}: {standbys}{reason}"
 
 
 def set_aside_events(

@@ -11,6 +11,9 @@ from scheduler.volumes.store.changes import Inode
 
 type Row = tuple[Any, ...]
 
+STEP_BYTES = 1 << 20
+"""About how much one step of a copy or a scrub handles."""
+
 
 class Table(NamedTuple):
     name: str
@@ -18,6 +21,7 @@ class Table(NamedTuple):
     shared: tuple[str, ...]
     """The columns that are equal on all members."""
     local: tuple[str, ...] = ()
+    rows_per_step: int = 1024
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -31,9 +35,9 @@ class Table(NamedTuple):
         return f"SELECT * FROM {self.name} WHERE {condition} ORDER BY {', '.join(self.key)} LIMIT ?"  # noqa: S608
 
 
-INODES = Table("inodes", ("number",), Inode._fields[1:])
+INODES = Table("inodes", ("number",), Inode._fields[1:], rows_per_step=256)  # a link's target has up to 4 KiB
 NAMES = Table("names", ("parent", "name"), ("inode",), ("cookie",))
-XATTRS = Table("xattrs", ("inode", "name"), ("value",))
+XATTRS = Table("xattrs", ("inode", "name"), ("value",), rows_per_step=16)  # a value has up to 64 KiB
 CHUNKS = Table("chunks", ("inode", "chunk"), ("sums",), ("position",))
 """The chunks that were written to. `position` is that of the last change, or a later one."""
 TRUNCATIONS = Table("truncations", ("inode",), (), ("position",))

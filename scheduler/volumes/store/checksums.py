@@ -1,0 +1,53 @@
+"""The checksums of a chunk of a file: a CRC-32 for each of its blocks.
+
+A block of zeros has the checksum 0, and trailing zeros are left out, so a file's length does not affect them.
+"""
+
+from __future__ import annotations
+
+import struct
+from zlib import crc32
+
+BLOCK_BYTES = 4096
+BLOCKS = 16
+CHUNK_BYTES = BLOCKS * BLOCK_BYTES
+ALL_BLOCKS = (1 << BLOCKS) - 1
+
+_SUMS = struct.Struct(f"<{BLOCKS}I")
+_ZEROS = memoryview(bytes(BLOCK_BYTES))
+_OF_ZEROS = crc32(_ZEROS)
+
+
+def of_block(block: bytes | memoryview) -> int:
+    if len(block) == BLOCK_BYTES:
+        return crc32(block) ^ _OF_ZEROS
+    return crc32(_ZEROS[len(block) :], crc32(block)) ^ _OF_ZEROS
+
+
+def of_chunk(data: bytes) -> bytes:
+    view = memoryview(data)
+    sums = [of_block(view[start : start + BLOCK_BYTES]) for start in range(0, len(data), BLOCK_BYTES)]
+    return pack(sums + [0] * (BLOCKS - len(sums)))
+
+
+def pack(sums: list[int]) -> bytes:
+    return _SUMS.pack(*sums).rstrip(b"\0")
+
+
+def unpack(sums: bytes) -> list[int]:
+    return list(_SUMS.unpack(sums.ljust(_SUMS.size, b"\0")))
+
+
+def block_of(data: bytes, number: int) -> bytes:
+    return data[number * BLOCK_BYTES : (number + 1) * BLOCK_BYTES]
+
+
+def best_blocks(sums: bytes, preferred: bytes, other: bytes) -> bytes:
+    """Return a chunk with the blocks of `preferred`, except where only those of `other` match the checksums."""
+    blocks = []
+    for number, expected in enumerate(unpack(sums)):
+        block = block_of(preferred, number)
+        if of_block(block) != expected and of_block(block_of(other, number)) == expected:
+            block = block_of(other, number)
+        blocks.append(block.ljust(BLOCK_BYTES, b"\0"))
+    return b"".join(blocks).rstrip(b"\0")

@@ -77,6 +77,7 @@ def sync_file_system(folder: os.PathLike[str]) -> None:
     descriptor = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
     try:
         _call("syncfs", descriptor)
+        os.fsync(descriptor)  # in a replicated volume, only this waits for a standby
     finally:
         os.close(descriptor)
 

@@ -148,6 +148,8 @@ def removed_and_open(processes: Iterable[int], devices: Container[int]) -> int:
         with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as descriptors:
             for descriptor in descriptors:
                 with suppress(OSError):  # closed since
+                    if not os.readlink(descriptor).endswith(" (deleted)"):  # noqa: PTH115
+                        continue  # a `stat` could be a request to the file server of a replicated volume
                     status = descriptor.stat()
                     if stat.S_ISREG(status.st_mode) and not status.st_nlink and status.st_dev in devices:
                         found[status.st_dev, status.st_ino] = status.st_blocks * 512

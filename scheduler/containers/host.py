@@ -27,6 +27,8 @@ from scheduler.containers.model import ToolRun
 from scheduler.containers.requirements import FOLDERS, ID_COUNT, find_program
 from scheduler.containers.tools import run_tool, tool_launch, tool_limits
 from scheduler.containers.wrapping import as_root_of_containers
+from scheduler.runtimes.abandoning import run_abandoning
+from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.runtimes.runtime import ResourceLimits, RunExit, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.runtimes.user_ids import derived_id
@@ -243,7 +245,7 @@ class ContainerHost:
         kibibytes, entries = await self._totals(paths, "-k", "--inodes")
         return 1024 * kibibytes, entries
 
-    async def run_module(self, what: str, module: str, *arguments: str) -> bytes:
+    async def run_module(self, what: str, module: str, *arguments: str, joins: PrivateMount | None = None) -> bytes:
         """Run `main` of one of this program's modules with access to all containers' files, and return its output.
 
         It is not confined, so it must follow no link.
@@ -253,7 +255,7 @@ class ContainerHost:
         """
         script = f"import sys; sys.path.insert(0, sys.argv[1]); from {module} import main; main(*sys.argv[2:])"
         top = str(Path(__file__).parents[2])
-        return await self._walk(what, [sys.executable, "-I", "-X", "utf8", "-c", script, top, *arguments])
+        return await self._walk(what, [sys.executable, "-I", "-X", "utf8", "-c", script, top, *arguments], joins=joins)
 
     async def _totals(self, paths: Sequence[Path], *units: str) -> list[int]:
         """Run `du` once for each unit. It fails if a file vanishes under it, but still prints the total."""
@@ -267,16 +269,18 @@ class ContainerHost:
             raise DiskError(what, why="du printed no total")
         return totals
 
-    async def _walk(self, what: str, command: list[str], *, is_output_enough: bool = False) -> bytes:
+    async def _walk(
+        self, what: str, command: list[str], *, is_output_enough: bool = False, joins: PrivateMount | None = None
+    ) -> bytes:
         """Run a program of coreutils on a tree. These never follow a link, even one that replaces a folder."""
         command = [find_program(command[0]) or command[0], *command[1:]]
-        if os.geteuid() != 0:
+        if joins is not None:  # the user namespace of an ordinary daemon's store has the containers' ids
+            command = joins.joined(command)
+        elif os.geteuid() != 0:
             command = await trio.to_thread.run_sync(as_root_of_containers, self, command)
         try:
             with trio.fail_after(WALK_S_MAX):
-                done = await trio.run_process(
-                    command, capture_stdout=True, capture_stderr=True, check=False, env=WALK_ENVIRONMENT, cwd="/"
-                )
+                done = await run_abandoning(command, WALK_ENVIRONMENT)
         except (OSError, trio.TooSlowError) as error:
             raise DiskError(what, why=str(error) or f"timed out after {WALK_S_MAX:g} s") from error
         if done.returncode and not (is_output_enough and done.stdout):

@@ -105,7 +105,7 @@ class Launcher:
         else:
             calls.write_file("/proc/self/oom_score_adj", str(plan["oom_score"]))
         os.umask(0o022)
-        self._has_view = os.geteuid() == 0
+        self._has_view = os.geteuid() == 0 and not plan["ids"].get("is_nested")
         if self._has_view:
             calls.unshare(calls.NEW_MOUNT, "a mount namespace")
             launcher_view.build(plan, plan["ids"]["uid"][0][0])

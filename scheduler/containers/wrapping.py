@@ -61,7 +61,7 @@ def wrap(launch: Launch, sandbox: Sandbox, groups: tuple[str, ...]) -> list[str]
     if isinstance(run, ExecRun):
         plan |= {"kind": "exec", "container": str(run.run_folder), "user": run.user, "copies": run.copies}
     else:
-        plan |= {"ids": _ids(run.host.id_maps()), "work": str(launch.work), "run_folder": str(launch.run_folder)}
+        plan |= {"ids": _launch_ids(launch, run.host), "work": str(launch.work), "run_folder": str(launch.run_folder)}
         plan |= {"system": ["/usr", *SYSTEM_FOLDERS], "settings": str(run.host.settings)}
         plan |= {"resolver": etc_files.copy_resolver(launch)}
         if run.image_id:
@@ -87,6 +87,22 @@ def in_user_namespace(id_maps: dict[str, list[tuple[int, int]]], command: list[s
 
 def _ids(id_maps: dict[str, list[tuple[int, int]]]) -> dict[str, Any]:
     return {**id_maps, "programs": [find_program(name) for name in ID_PROGRAMS]}
+
+
+def _launch_ids(launch: Launch, host: ContainerHost) -> dict[str, Any]:
+    """Return the ranges as the launcher sees them. In the namespaces of an ordinary daemon's store, it is root."""
+    if launch.joins is None or os.geteuid() == 0:
+        return _ids(host.id_maps())
+    return _ids({kind: _renumbered(ranges) for kind, ranges in host.id_maps().items()}) | {"is_nested": True}
+
+
+def _renumbered(ranges: list[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Number ranges from 0. They stay apart, because each must lie within one range of the outer namespace."""
+    inner, first = [], 0
+    for _, count in ranges:
+        inner.append((first, count))
+        first += count
+    return inner
 
 
 def _rlimits(launch: Launch) -> dict[str, tuple[int, int]]:

@@ -17,8 +17,8 @@ if __name__ == "__main__":
 
 from scheduler.runtimes.procfs import is_running
 
-NOT_MOUNTED = 126
-"""The exit status, which is that of a shell for a command that cannot be run."""
+NOT_MOUNTED = 125
+"""The exit status. The other programs that start a command fail with 126."""
 
 
 def join(pid: int, start_time: int, path: str) -> None:

@@ -11,13 +11,12 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from math import inf
 from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.volume_records import AddVolume, AppVolumes, for_volumes
+from consensus.ledger.features.volume_records import AddVolume, AppVolumes, Leftover, Volume, for_volumes
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
@@ -28,15 +27,16 @@ from scheduler.agent.written_files import kept_paths
 from scheduler.containers.model import ContainerRun, Mount
 from scheduler.manifest.manifest import FormerVolume, VolumeSpec
 from scheduler.runtimes import procfs
-from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.process import ProcessRun, read_record
 from scheduler.runtimes.runtime import FILE_BYTES_MAX, Launch, Runtime
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import first_files, links, mount_points, run_files
-from scheduler.volumes.contents import Contents, Place, mounts_of
-from scheduler.volumes.folders import ASK_LEADER, AppFolders, apps_in
+from scheduler.volumes import exchange, first_files, links, mount_points, place_checks, run_files
+from scheduler.volumes.calls import NotMountedError, call
+from scheduler.volumes.contents import Contents, mounts_of
+from scheduler.volumes.folders import ASK_LEADER, AppFolders, Place, apps_in
 from scheduler.volumes.layer_data import LINKED_PATH
-from scheduler.volumes.mounted import Mounts
+from scheduler.volumes.mounted import Mounts, mount_of
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.seen_files import Written
 from scheduler.volumes.steps import UNNAMED, may_write
@@ -99,8 +99,17 @@ class Attachments:
         self.mounts = Mounts(root)
         self._paused_until: dict[str, float] = {}
 
-    def folders(self, app: str) -> AppFolders:
-        return AppFolders(self._root, app)
+    def folders(self, app: str, *, in_store: bool = False) -> AppFolders:
+        """Return an app's plain folders, or those in its store.
+
+        Raises:
+            NotMountedError: The store is not mounted on this node.
+        """
+        return self.mounts.folders(app, self._record(app)) if in_store else AppFolders(self._root, app)
+
+    def place(self, app: str, volume: Volume | Leftover) -> Place:
+        """Return the folder of a volume or a leftover. It raises as `folders` does."""
+        return Place(self.folders(app, in_store=volume.is_replicated), volume.name, volume.folder)
 
     def was_paused(self, app: str, since: float) -> bool:
         return self._paused_until.get(app, -inf) >= since
@@ -117,13 +126,22 @@ class Attachments:
         request = replace(request, plan=await self._with_mixed_folders(request.plan, request.run_folder.parent))
         while True:
             async with self.locks[app]:
-                if (record := await self._admit(request)) is not None:
-                    yield await self._link(request, record)
+                if (with_volumes := await self._try_to_attach(request)) is not None:
+                    yield with_volumes
                     return
             if request.role == "exec":
                 raise UnavailableError(f"the volumes of {app} are being moved or replaced", hint="try again")
             request.on_wait()
             await wait(trio.current_time() + CHECK_EVERY_S)
+
+    async def _try_to_attach(self, request: AttachRequest) -> Callable[[Launch], Launch] | None:
+        try:
+            record = await self._admit(request)
+            return None if record is None else await self._link(request, record)
+        except NotMountedError:
+            if request.role == "exec":
+                raise
+            return None
 
     async def _with_mixed_folders(self, plan: ReplicaPlan, replica: Path) -> ReplicaPlan:
         return await trio.to_thread.run_sync(run_files.with_mixed_folders, plan, replica, self._new(plan))
@@ -162,13 +180,10 @@ class Attachments:
     async def _prepare(self, request: AttachRequest, record: AppVolumes) -> bool:
         """Convert or seed the folders that need it. Return False if the run must wait, or be admitted again."""
         plan, places = request.plan, self._places(request.plan, record)
-
-        def unprepared() -> list[Place]:
-            if missing := [name for name, place in places.items() if not place.content.is_dir()]:
-                raise missing_folder(record.app, missing[0])
-            return [place for place in places.values() if self._contents.needs_preparing(place, plan)]
-
-        if not (waiting := await trio.to_thread.run_sync(unprepared)):
+        _refuse_unsupported(plan, places)
+        chosen, is_container = list(places.values()), plan.container is not None
+        waiting = await call(mount_of(chosen), place_checks.unprepared, chosen, plan.app, is_container=is_container)
+        if not waiting:
             return True
         used = {name for run, _ in await self.live(record.app) for name in run.folders}
         if any(each.content.name in used and each.has_owners != (plan.container is not None) for each in waiting):
@@ -189,8 +204,7 @@ class Attachments:
     def _places(self, plan: ReplicaPlan, record: AppVolumes) -> dict[str, Place]:
         """Return the folders that a run sees, by volume."""
         names = {spec.name for spec in plan.volumes} if plan.container is None else {m.volume for m in mounts_of(plan)}
-        folders = self.folders(record.app)
-        return {each.name: Place(folders, each.name, each.folder) for each in record.volumes if each.name in names}
+        return {each.name: self.place(record.app, each) for each in record.volumes if each.name in names}
 
     def _record(self, app: str) -> AppVolumes | None:
         return self._ledger.state.volumes.apps.get(app)
@@ -227,27 +241,26 @@ class Attachments:
         """Return where a container has the folder at a path, and what it has written there."""
         record = self._record(plan.volume_app)
         places = {} if record is None or record.node != self._me else self._places(plan, record)
-        seen = await self._contents.find_seen(plan, work, path, {name: each.content for name, each in places.items()})
+        seen = await self._contents.find_seen(plan, work, path, places)
         return seen, Written.NOTHING if seen is None else await self._contents.look(plan, seen)
 
-    async def _create_from_container(self, plan: ReplicaPlan, work: Path, name: str) -> bool:
+    async def _create_from_container(self, plan: ReplicaPlan, work: Path, place: Place) -> bool:
         """Create a volume from what a stopped container has at its path. Return False if it has written nothing."""
-        path = next(each.path for each in mounts_of(plan) if each.volume == name)
+        path = next(each.path for each in mounts_of(plan) if each.volume == place.name)
         seen, written = await self.written_at(plan, work, path)
         if written is Written.NOTHING and path != LINKED_PATH:
             return False
-        place = Place(self.folders(plan.volume_app), name, secrets.token_hex(8))
         try:
             await self._contents.make_empty(place, has_owners=True)
             if seen is not None and written is not Written.NOTHING:
                 await self._contents.carry(place, seen)
             else:
-                await self._contents.link_files("fill", plan, work, place.content, {})
+                await self._contents.link_files("fill", plan, work, place, {})
         except BaseException:
-            with trio.CancelScope(shield=True):
+            with _uninterrupted(place):
                 await self._contents.delete(place)
             raise
-        with trio.CancelScope(shield=True):
+        with _uninterrupted(place):
             is_recorded = await self._record_folder(place)
         await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
         if is_recorded and seen is not None:
@@ -256,8 +269,9 @@ class Attachments:
 
     async def _record_folder(self, place: Place) -> bool:
         """Make a folder the volume. If another node was first, delete it and return False."""
+        group = "" if place.folders.store is None else place.folders.store.group
         try:
-            entry = for_volumes(AddVolume(place.folders.app, place.name, place.folder))
+            entry = for_volumes(AddVolume(place.folders.app, place.name, place.folder, group))
             await self._ledger.propose(entry, deadline=trio.current_time() + LEDGER_S)
         except OutcomeUnknown:
             raise
@@ -268,7 +282,7 @@ class Attachments:
             return False
         return True
 
-    def _sources(self, app: str, spec: VolumeSpec) -> dict[FormerVolume, Path]:
+    def _sources(self, app: str, spec: VolumeSpec) -> dict[FormerVolume, Place]:
         """Return the former volumes that hold the latest files for a new one, each with its folder."""
         record, found = self._record(app), {}
         passed_on: set[str] = set()
@@ -277,90 +291,113 @@ class Attachments:
             if volume is not None or source.successor in passed_on:
                 passed_on.add(source.name)
             if volume is not None and source.successor not in passed_on:
-                found[source] = self.folders(app).content(volume.name, volume.folder)
+                found[source] = self.place(app, volume)
         return found
 
     async def _are_sources_in_use(self, plan: ReplicaPlan) -> bool:
         new = [spec for spec in plan.volumes if spec.name in self._new(plan)]
-        if not (sources := {folder.name for spec in new for folder in self._sources(plan.volume_app, spec).values()}):
+        sources = {each.content.name for spec in new for each in self._sources(plan.volume_app, spec).values()}
+        if not sources:
             return False
         return any(sources.intersection(run.folders) for run, _ in await self.live(plan.volume_app))
 
     async def _create(self, request: AttachRequest, name: str) -> None:
         """Create a folder, and then record it. From then on, its absence is an error."""
         plan, app = request.plan, request.plan.volume_app
-        place = Place(self.folders(app), name, secrets.token_hex(8))
         if request.work is None and (plan.container is None or request.role == "exec"):
             raise UnavailableError(f"volume {name} of {app} was removed")
         spec = next((each for each in plan.volumes if each.name == name), UNNAMED)
+        place = Place(self.folders(app, in_store=self._belongs_in_store(plan, spec)), name, secrets.token_hex(8))
+        _refuse_unsupported(plan, {name: place})
         may_carry = plan.container is not None and (spec.is_found or app != plan.app)
-        if may_carry and request.work is not None and await self._create_from_container(plan, request.work, name):
+        if may_carry and request.work is not None and await self._create_from_container(plan, request.work, place):
             return
         sources = self._sources(app, spec)
-        if missing := [each.name for each, folder in sources.items() if not folder.is_dir()]:
-            raise missing_folder(app, missing[0])
-        with trio.CancelScope(shield=True):
+        mount = mount_of((place, *sources.values()))
+        if sources:
+            await call(mount, place_checks.require, list(sources.values()))
+        folders = {source: each.content for source, each in sources.items()}
+        with _uninterrupted(place, *sources.values()):
             await trio.to_thread.run_sync(place.folders.prepare)
             if request.work is None or plan.container is not None:
                 await self._contents.make_empty(place, has_owners=True)
             else:
                 owner = self._sandbox.owner_of(user_of(plan))
-                await trio.to_thread.run_sync(
-                    first_files.create_volume, request.work, spec, place.content, owner, sources
-                )
+                await call(mount, first_files.create_volume, request.work, spec, place.content, owner, folders)
             if not await self._record_folder(place):
-                sources = {}
+                folders = {}
         await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
-        for source, folder in sources.items():
+        for source, folder in folders.items():
             if source.is_merged and any(each.name == source.name for each in plan.volumes):
-                await trio.to_thread.run_sync(first_files.remove_moved, source, folder, spec)
+                await call(sources[source].mount, first_files.remove_moved, source, folder, spec)
+
+    def _belongs_in_store(self, plan: ReplicaPlan, spec: VolumeSpec) -> bool:
+        """Return whether a new volume is created in the app's store. The first ones are plain until a conversion."""
+        record = self._record(plan.volume_app)
+        return spec.wants_replication and record is not None and record.replication is not None
 
     async def _link(self, request: AttachRequest, record: AppVolumes) -> Callable[[Launch], Launch]:
-        plan, folders = request.plan, self.folders(record.app)
+        plan, folders, work = request.plan, self.folders(record.app), request.work
         linked = plan.volumes if plan.container is None else ()
-        contents = {name: place.content for name, place in self._places(plan, record).items()}
-        names, index = [path.name for path in contents.values()], self._ledger.state.applied
-        paths, files = [spec.path for spec in linked], [spec.path for spec in linked if spec.is_file]
-        work, other = str(request.work or "") if linked else "", "" if plan.app == record.app else plan.app
-        run = VolumeRun(request.run_id, str(request.run_folder), request.role, index, names, work, paths, files, other)
-        if merged := [spec.path for spec in linked if spec.is_merged]:
-            run = replace(run, merged=merged, excluded=sorted(kept_paths(plan)))
+        places = self._places(plan, record)
+        contents, mount = {name: place.content for name, place in places.items()}, mount_of(places.values())
+        run = self._describe(request, places)
+        running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
+        run = replace(run, linked=await self._link_files(request, places))
+        contents |= await self._file_copies(request, record)
+        if run.merged or run.files:
+            await self._collect_live(record.app)
+        for spec in linked:
+            if places[spec.name].mount is None:
+                owner = self._sandbox.owner_of(user_of(plan))
+                await trio.to_thread.run_sync(links.give_volume, contents[spec.name], owner)
+        if linked and work is not None and not any(folder.parent == work.parent for folder in running):
+            await exchange.take_files(work, plan, places)
 
         def prepare() -> None:
-            for spec in linked:
-                owner = self._sandbox.owner_of(user_of(plan))
-                links.give_volume(contents[spec.name], owner)
-            if linked and request.work is not None:
-                if not any(folder.parent == request.work.parent for folder in running):
-                    run_files.take_files(request.work, plan, contents)
-                mount_points.place_volumes(request.work, plan, contents, self._sandbox, running)
+            if linked and work is not None:
+                mount_points.place_volumes(work, plan, contents, self._sandbox, running)
+                if request.role == "replica":
+                    mount_points.note_mount(work, mount)
             folders.prepare()
             (folders.runs / run.run_id).write_text(json.dumps(run.stored()))
 
-        running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
-        run = replace(run, linked=await self._link_files(request, contents))
-        contents |= await self._file_copies(request, record)
-        if merged or files:
-            await self._collect_live(record.app)
         await trio.to_thread.run_sync(prepare)
         self.runs.setdefault(record.app, {})[run.run_id] = run
         add = mount_points.with_folders if plan.container is None else _with_mounts
         lock = folders.writer(plan.app) if request.role == "replica" else None
-        return lambda launch: replace(add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX)
+        return lambda launch: replace(
+            add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX, joins=mount
+        )
 
-    async def _link_files(self, request: AttachRequest, contents: Mapping[str, Path]) -> str:
+    def _describe(self, request: AttachRequest, places: Mapping[str, Place]) -> VolumeRun:
+        plan, index = request.plan, self._ledger.state.applied
+        linked = plan.volumes if plan.container is None else ()
+        names = [place.content.name for place in places.values()]
+        paths, files = [spec.path for spec in linked], [spec.path for spec in linked if spec.is_file]
+        work, other = str(request.work or "") if linked else "", "" if plan.app == plan.volume_app else plan.app
+        run = VolumeRun(request.run_id, str(request.run_folder), request.role, index, names, work, paths, files, other)
+        if merged := [spec.path for spec in linked if spec.is_merged]:
+            run = replace(run, merged=merged, excluded=sorted(kept_paths(plan)))
+        if (mount := mount_of(places.values())) is not None:
+            replicated = [place.content.name for place in places.values() if place.mount is not None]
+            run = replace(run, replicated=replicated, primary=[mount.pid, mount.start_time])
+        return run
+
+    async def _link_files(self, request: AttachRequest, places: Mapping[str, Place]) -> str:
         """Give a container links to its data beside the image's files. Return their folder, if the run adds to it."""
         plan = request.plan
         name = next((spec.name for spec in plan.volumes if spec.path == LINKED_PATH), None)
         if name is None or request.work is None or request.role == "exec":
             return ""
-        await self._contents.link_files(request.role, plan, request.work, contents[name], contents)
-        return str(contents[name]) if request.role == "replica" else ""
+        await self._contents.link_files(request.role, plan, request.work, places[name], places)
+        return str(places[name].content) if request.role == "replica" else ""
 
-    async def _collect_linked(self, run: VolumeRun, *, has_ended: bool) -> None:
+    async def _collect_linked(self, app: str, run: VolumeRun, *, has_ended: bool) -> None:
         if run.linked:
             work = ReplicaFolder(Path(run.run_folder).parent).work
-            await self._contents.collect_linked(work, Path(run.linked), has_ended=has_ended)
+            mount = run.mount(self.folders(app)) if Path(run.linked).name in run.replicated else None
+            await self._contents.collect_linked(work, Path(run.linked), mount, has_ended=has_ended)
 
     async def _file_copies(self, request: AttachRequest, record: AppVolumes) -> dict[str, Path]:
         """Return the file to mount for each volume that keeps a container's changes to one of its `files`."""
@@ -413,27 +450,24 @@ class Attachments:
     async def _collect(self, app: str, run: VolumeRun) -> None:
         """Put what an ended run has written beside its volumes' links and mounts into the volumes."""
         try:
-            await self._collect_linked(run, has_ended=True)
+            await self._collect_linked(app, run, has_ended=True)
         except FreecloudError as error:  # the files stay in the layer, for its next start or to be set aside
             self._note("volume.failed", f"what {app} wrote beside the files of its image is not kept: {error}")
         if not run.work:
             return
         for path in run.paths:
             try:
-                await trio.to_thread.run_sync(
-                    partial(run_files.collect, run, self.folders(app).path, path, has_ended=True)
-                )
-            except FailedError as error:
+                await exchange.collect(run, self.folders(app), path, has_ended=True)
+            except (FailedError, NotMountedError) as error:
                 self._note("volume.failed", f"what {app} wrote to {path} is not kept: {error}")
 
     async def _collect_live(self, app: str) -> None:
         """Do the same for the running replica, and leave its files as they are. The caller holds the app's lock."""
-        volumes = self.folders(app).path
         for run, _ in await self.live(app):
-            await self._collect_linked(run, has_ended=False)
+            await self._collect_linked(app, run, has_ended=False)
             if run.role == "replica" and run.work:
                 for path in (*run.files, *run.merged):
-                    await trio.to_thread.run_sync(partial(run_files.collect, run, volumes, path, has_ended=False))
+                    await exchange.collect(run, self.folders(app), path, has_ended=False)
 
     async def collect(self, app: str) -> None:
         """Bring an app's `file` and `writes` volumes up to date, as for a snapshot."""
@@ -442,7 +476,8 @@ class Attachments:
 
     async def _refresh(self, app: str, replicas: list[VolumeRun]) -> None:
         for run in replicas:
-            await trio.to_thread.run_sync(run_files.refresh, run, self.folders(app).path)
+            with suppress(NotMountedError):  # the replica is about to be stopped
+                await exchange.refresh(run, self.folders(app))
 
     async def has_unlinked_database(self, plan: ReplicaPlan) -> bool:
         """Return whether a replica must start again before another run may open its databases."""
@@ -471,8 +506,9 @@ class Attachments:
                 raise ConflictError(f"the volumes of {app} are on another node, or are being moved or replaced")
             if plan.container is not None:
                 return
-            contents = {name: place.content for name, place in self._places(plan, record).items()}
-            await trio.to_thread.run_sync(run_files.take_files, work, plan, contents)
+            places = self._places(plan, record)
+            _refuse_unsupported(plan, places)
+            await exchange.take_files(work, plan, places)
             await self._refresh(app, [run for run, _ in await self.live(app) if run.role == "replica"])
 
     async def fence(self, app: str) -> None:
@@ -524,9 +560,25 @@ def _with_mounts(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]
     return replace(launch, container=replace(launch.container, mounts=(*others, *mounts.values())))
 
 
-def missing_folder(app: str, name: str) -> FailedError:
-    hint = f"put it back, or see `freecloud volumes snapshots {app}`"
-    return FailedError(f"the folder of volume {name} is missing", hint=hint, code="volume.missing")
+def _uninterrupted(*places: Place) -> trio.CancelScope:
+    """Return a scope in which work on plain folders is not cancelled. Work in a store may wait for a standby."""
+    return trio.CancelScope(shield=mount_of(places) is None)
+
+
+def _refuse_unsupported(plan: ReplicaPlan, places: Mapping[str, Place]) -> None:
+    """Raise FailedError if a run cannot use one of these folders as long as that is in the store."""
+    app, merged = plan.volume_app, {spec.name for spec in plan.volumes if spec.is_merged}
+    for name, place in places.items():
+        if place.mount is None:
+            continue
+        if name in merged:
+            why = "a replicated volume cannot be a `writes` volume"
+        elif place.has_owners != (plan.container is not None):
+            why = "an app with replicated volumes cannot change between a process and a container"
+        else:
+            continue
+        hint = f"make its volumes plain folders first, with `freecloud volumes move {app} NODE --plain`"
+        raise FailedError(f"cannot attach volume {name}", why=why, hint=hint, code=BUILD_FAILED)
 
 
 def _read_runs(folders: AppFolders) -> dict[str, VolumeRun]:

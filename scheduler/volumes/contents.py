@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from mesh import file_checks
-from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
@@ -28,10 +26,13 @@ from scheduler.containers.requirements import ID_COUNT
 from scheduler.manifest.container_spec import ARCHITECTURES, Image, SharedMount
 from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
+from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import linked_files, links, seen_files
-from scheduler.volumes.folders import AppFolders, Pending, sync_path
+from scheduler.volumes import linked_files, links, place_checks, seen_files
+from scheduler.volumes.calls import call
+from scheduler.volumes.folders import AppFolders, Pending, Place, sync_path
 from scheduler.volumes.layer_data import Layer
+from scheduler.volumes.mounted import mount_of
 from scheduler.volumes.seen_files import Written
 from scheduler.volumes.tools.model import FirstMount, Job, SeenFolder
 from scheduler.volumes.tools.tools import VolumeTools
@@ -41,34 +42,6 @@ if TYPE_CHECKING:
     from scheduler.containers.host import ContainerHost
     from scheduler.images.config import LocalImage
     from scheduler.volumes.member.control import Mount
-
-
-@dataclass(frozen=True, slots=True)
-class Place:
-    """One folder of a volume on this node."""
-
-    folders: AppFolders
-    name: str
-    folder: str
-
-    @property
-    def content(self) -> Path:
-        return self.folders.content(self.name, self.folder)
-
-    def exists(self) -> bool:
-        # A conversion may move it between the two calls.
-        return file_checks.is_dir(self.content) or file_checks.is_dir(self.content)
-
-    @property
-    def has_owners(self) -> bool:
-        return self.folders.has_owners(self.name, self.folder)
-
-    @property
-    def pending(self) -> Pending | None:
-        return self.folders.pending(self.name, self.folder)
-
-    def set_pending(self, pending: Pending | None) -> None:
-        self.folders.set_pending(self.name, self.folder, pending)
 
 
 def mounts_of(plan: ReplicaPlan) -> list[SharedMount]:
@@ -115,7 +88,7 @@ class Contents:
 
     async def job(self, folders: AppFolders, *, has_owners: bool, name: str = "work") -> Job:
         """Return the job that can read and write an app's folders of one form."""
-        job = Job(volume_user(folders.app), folders.jobs / name)
+        job = Job(volume_user(folders.app), folders.jobs / name, joins=folders.mount)
         return replace(job, host=await self._host()) if has_owners else job
 
     async def mount_settings(
@@ -139,25 +112,7 @@ class Contents:
         """Create an empty folder, in place of one that an interrupted operation has left."""
         await self.delete(place)
         owner = (await self._host()).root_id if has_owners else self._owner(place)
-
-        def make() -> None:
-            place.folders.prepare()
-            parent = place.folders.prepare_owned(owner) if has_owners else place.folders.path
-            place.set_pending(Pending() if has_owners else None)
-            content = parent / place.content.name
-            content.mkdir(mode=0o700)
-            content.chmod(0o755 if has_owners else 0o700)
-            links.give_volume(content, owner)
-            sync_path(content)
-            sync_path(parent)
-
-        await trio.to_thread.run_sync(make)
-
-    def needs_preparing(self, place: Place, plan: ReplicaPlan) -> bool:
-        """Check whether `prepare` has anything to do. Blocks."""
-        if place.has_owners != (plan.container is not None):
-            return True
-        return place.has_owners and (pending := place.pending) is not None and plan.app not in pending.apps
+        await call(place.mount, place.create, owner, has_owners=has_owners)
 
     async def prepare(self, place: Place, plan: ReplicaPlan, *, is_mounted: bool) -> None:
         """Convert a folder for a run, and give it an image's files or owner if the app mounts it for the first time.
@@ -172,9 +127,9 @@ class Contents:
             await self._give_to_containers(place)
         mount = next(each for each in mounts_of(plan) if each.volume == place.name)
         if mount.path in dict(plan.container.files):  # `choose_copy` fills it
-            await trio.to_thread.run_sync(place.set_pending, None)
+            await call(place.mount, place.set_pending, None)
             return
-        local, pending = await self._image(plan), await trio.to_thread.run_sync(lambda: place.pending or Pending())
+        local, pending = await self._image(plan), await call(place.mount, place.pending) or Pending()
         user = plan.container.user or local.config.user
         first = FirstMount(local.image_id, mount.path, user, not mount.read_only, pending.is_foreign, is_mounted)
         job, staging = await self.job(place.folders, has_owners=True), place.folders.staging(place.name, place.folder)
@@ -184,10 +139,10 @@ class Contents:
             raise FailedError(error.what, why=error.why, hint=error.hint, code=BUILD_FAILED) from error
         is_foreign = pending.is_foreign and has_files and mount.read_only  # a writer decides the owner
         left = None if has_files and not is_foreign else Pending(is_foreign, (*pending.apps, plan.app))
-        await trio.to_thread.run_sync(place.set_pending, left)
+        await call(place.mount, place.set_pending, left)
 
     async def find_seen(
-        self, plan: ReplicaPlan, work: Path, path: str, volumes: Mapping[str, Path]
+        self, plan: ReplicaPlan, work: Path, path: str, volumes: Mapping[str, Place]
     ) -> SeenFolder | None:
         """Return where a container has the folder at a path, or None if that is a mount or has never been written.
 
@@ -200,7 +155,8 @@ class Contents:
         if path == top or any(is_within(path, each) and is_within(each, top) for each in other_mounts(plan)):
             return None
         if nearest is not None:
-            return SeenFolder(volumes[nearest.volume], path.removeprefix(top))
+            place = volumes[nearest.volume]
+            return SeenFolder(place.content, path.removeprefix(top), mount=place.mount)
         if not await trio.Path(work / "upper").exists():
             return None
         return SeenFolder(work / "upper", path, (await self._image(plan)).image_id)
@@ -212,8 +168,9 @@ class Contents:
     async def carry(self, place: Place, seen: SeenFolder) -> None:
         """Fill an empty volume with a stopped container's folder. No image will add to it."""
         job = await self.job(place.folders, has_owners=True, name="carry")
+        job = replace(job, joins=place.mount or seen.mount)
         await self._tools.carry(job, place.name, place.content, place.folders.staging(place.name, place.folder), seen)
-        await trio.to_thread.run_sync(place.set_pending, None)
+        await call(place.mount, place.set_pending, None)
 
     async def remove_carried(self, plan: ReplicaPlan, seen: SeenFolder) -> None:
         """Delete the originals in a layer. Those in another volume stay, because other apps may mount that."""
@@ -226,10 +183,12 @@ class Contents:
             roots += await trio.to_thread.run_sync(layer_folders, host.storage, seen.image_id)
         mounted = json.dumps([*other_mounts(plan), *(each.path for each in mounts_of(plan))])
         what = f"cannot {'read' if task == 'look' else 'delete'} the files of {plan.replica_id} in {seen.path}"
-        return await host.run_module(what, seen_files.__name__, task, seen.path, mounted, *map(str, roots))
+        return await host.run_module(
+            what, seen_files.__name__, task, seen.path, mounted, *map(str, roots), joins=seen.mount
+        )
 
     async def link_files(
-        self, task: str, plan: ReplicaPlan, work: Path, content: Path, volumes: Mapping[str, Path]
+        self, task: str, plan: ReplicaPlan, work: Path, place: Place, volumes: Mapping[str, Place]
     ) -> None:
         """Exchange the linked files with a container that does not run; see `linked_files.main` for the tasks.
 
@@ -237,17 +196,18 @@ class Contents:
             volumes: The folders of the container's volumes, by name.
         """
         mounts = [each for each in mounts_of(plan) if each.volume in volumes and not each.read_only]
-        others = json.dumps({each.path.strip("/"): str(volumes[each.volume]) for each in mounts})
+        others = json.dumps({each.path.strip("/"): str(volumes[each.volume].content) for each in mounts})
         host = await self._host()
         layer = await describe_layer(plan, work, host, await self._image(plan))
         root_id = 0 if os.geteuid() else host.root_id
         what = f"cannot keep the files that {plan.app} has beside those of its image"
-        await host.run_module(what, linked_files.__name__, task, str(content), str(work), layer, str(root_id), others)
+        arguments = (task, str(place.content), str(work), layer, str(root_id), others)
+        await host.run_module(what, linked_files.__name__, *arguments, joins=mount_of((place, *volumes.values())))
 
-    async def collect_linked(self, work: Path, content: Path, *, has_ended: bool) -> None:
+    async def collect_linked(self, work: Path, content: Path, mount: PrivateMount | None, *, has_ended: bool) -> None:
         """Bring the volume of a container's linked files up to date."""
         task, what = "ended" if has_ended else "running", f"cannot copy the container's files into {content.name}"
-        await (await self._host()).run_module(what, linked_files.__name__, task, str(content), str(work))
+        await (await self._host()).run_module(what, linked_files.__name__, task, str(content), str(work), joins=mount)
 
     async def choose_copy(
         self, place: Place, plan: ReplicaPlan, path: str, shipped: Path, *, is_mounted: bool
@@ -293,8 +253,8 @@ class Contents:
         await trio.to_thread.run_sync(_move, place.content, place.folders.path)
 
     def give(self, place: Place) -> None:
-        """Give a process app's folder to its user, which changes with the sandbox level. Blocks."""
-        if not place.has_owners:
+        """Give a process app's plain folder to its user, which changes with the sandbox level. Blocks."""
+        if place.mount is None and not place.has_owners:
             links.give_volume(place.content, self._owner(place))
 
     def _owner(self, place: Place) -> int | None:
@@ -302,6 +262,8 @@ class Contents:
 
     async def measure(self, place: Place) -> int:
         """Return the disk space that a folder takes."""
+        if place.mount is not None:
+            return (await call(place.mount, measure, (place.content,), sys.maxsize))[0]
         if os.geteuid() and await trio.to_thread.run_sync(lambda: place.has_owners):
             return await (await self._host()).measure(place.content)
         return await trio.to_thread.run_sync(lambda: measure((place.content,), sys.maxsize)[0])
@@ -314,9 +276,23 @@ class Contents:
         """
         folders, key = place.folders, (place.name, place.folder)
         await trio.to_thread.run_sync(folders.forget_filling, *key)
-        for path in (folders.state(*key), folders.staging(*key), place.content):
-            await self._remove(path, may_have_owners=folders.owned.exists())
+        await self.delete_mirror(folders, *key)
+        if place.mount is not None:
+            await call(place.mount, place_checks.delete_in_store, place)
+        else:
+            await self.delete_plain(place)
+
+    async def delete_plain(self, place: Place) -> None:
+        """Delete a plain folder, and leave its mirror."""
+        for path in (place.folders.staging(place.name, place.folder), place.content):
+            await self._remove(path, may_have_owners=place.folders.owned.exists())
         await trio.to_thread.run_sync(place.set_pending, None)
+
+    async def delete_mirror(self, folders: AppFolders, name: str, folder: str) -> None:
+        state = folders.state(name, folder)
+        await trio.to_thread.run_sync(remove_tree, state)
+        if await trio.Path(state).exists():  # it has the owners of containers
+            await self._remove(state)
 
     async def _remove(self, path: Path, *, may_have_owners: bool = True) -> None:
         if may_have_owners and os.geteuid() and await trio.Path(path).exists():

@@ -59,13 +59,7 @@ def move_in(work: Path, spec: VolumeSpec, content: Path) -> None:
 
     A file that differs from the volume's, as when two replicas overlapped, is kept under another name.
     """
-    inventory = read_inventory(work.parent)
-    if spec.is_file:
-        files = dict(_with_journals(work, spec.path))
-        files = {path: status for path, status in files.items() if is_written(inventory, path, status)}
-    else:
-        files = written_below(work, inventory, spec.path, ())
-    files = {path: status for path, status in files.items() if not _is_volume_link(work, path, status, content)}
+    files = written_at(work, spec, content)
     stored = app_tree.walk(content, ".") if files else {}
     missing = {path for path, status in files.items() if not _is_same(stored.get(_inside(spec, path)), status)}
     conflicts = {database_of(path) for path in missing if _inside(spec, path) in stored}
@@ -78,6 +72,17 @@ def move_in(work: Path, spec: VolumeSpec, content: Path) -> None:
     if missing:
         sync_file_system(content)
     remove_all(work, files)
+
+
+def written_at(work: Path, spec: VolumeSpec, content: Path) -> dict[str, os.stat_result]:
+    """Return the files that `move_in` would move. This does not look at the volume."""
+    inventory = read_inventory(work.parent)
+    if spec.is_file:
+        files = dict(_with_journals(work, spec.path))
+        files = {path: status for path, status in files.items() if is_written(inventory, path, status)}
+    else:
+        files = written_below(work, inventory, spec.path, ())
+    return {path: status for path, status in files.items() if not _is_volume_link(work, path, status, content)}
 
 
 def follow_file_name(spec: VolumeSpec, content: Path) -> None:

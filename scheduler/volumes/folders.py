@@ -10,6 +10,12 @@ volumes/APP/
     .writer, .writer-OTHER  locked by the supervisor process of the app's replica, or of another app's
     .fence                  the Raft index that the node must have applied before the app may start
     .jobs/                  scratch space for restic and the worker that runs it
+    stores/MEMBER/          a store of the replicated volumes
+    replicated/             empty; in the primary's mount namespace it is that store, with these entries:
+        NAME.ID/            a volume's content
+        .NAME.ID.pending    as above, and the same after a failover
+
+Paths in `replicated/` must be used only through `scheduler.volumes.calls`, or by a launch that joins the mount.
 """
 
 from __future__ import annotations
@@ -19,9 +25,12 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.ledger.features.volumes import ID, NAME
+from mesh import file_checks
 from mesh.dataclass import dataclass
 from scheduler.agent.closed_folders import remove_tree
+from scheduler.runtimes.private_mount import PrivateMount
+
+MOUNT_POINT = "replicated"
 
 ASK_LEADER = 1 << 62
 """A fence that no copy of the cluster state reaches, so that only a linearizable read passes it."""
@@ -36,11 +45,25 @@ class Pending:
 
 
 @dataclass(frozen=True, slots=True)
+class MountedStore:
+    """The store of an app's replicated volumes, while this node's primary has it mounted."""
+
+    mount: PrivateMount
+    group: str  # the id of its `Replication`
+    has_owners: bool  # all of its folders are containers'
+
+
+@dataclass(frozen=True, slots=True)
 class AppFolders:
-    """The paths of one app's volumes under the node's `volumes/` directory."""
+    """The paths of one app's volumes under the node's `volumes/` directory: the plain ones, or those in its store."""
 
     root: Path
     app: str
+    store: MountedStore | None = None
+
+    @property
+    def mount(self) -> PrivateMount | None:
+        return None if self.store is None else self.store.mount
 
     @property
     def path(self) -> Path:
@@ -56,7 +79,7 @@ class AppFolders:
 
     @property
     def mount_point(self) -> Path:
-        return self.path / "replicated"
+        return self.path / MOUNT_POINT
 
     @property
     def owned(self) -> Path:
@@ -70,14 +93,18 @@ class AppFolders:
         return self.path / ".jobs"
 
     def content(self, name: str, folder: str) -> Path:
+        if self.store is not None:
+            return self.mount_point / f"{name}.{folder}"
         return (self.owned if self.has_owners(name, folder) else self.path) / f"{name}.{folder}"
 
     def has_owners(self, name: str, folder: str) -> bool:
         """Return whether a folder is a container's."""
+        if self.store is not None:
+            return self.store.has_owners
         return os.path.lexists(self.owned / f"{name}.{folder}")
 
     def staging(self, name: str, folder: str) -> Path:
-        return self.owned / f".{name}.{folder}"
+        return (self.owned if self.store is None else self.mount_point) / f".{name}.{folder}"
 
     def state(self, name: str, folder: str) -> Path:
         return self.path / ".state" / f"{name}.{folder}"
@@ -109,7 +136,10 @@ class AppFolders:
 
     def contents(self) -> list[tuple[str, str]]:
         """Return the volume name and the id of each folder that exists."""
-        paths = (*self.path.glob("*.*"), *self.owned.glob("*.*"))
+        from consensus.ledger.features.volumes import ID, NAME
+
+        parents = (self.path, self.owned) if self.store is None else (self.mount_point,)
+        paths = (path for parent in parents for path in parent.glob("*.*"))
         names = (path.name for path in paths if re.fullmatch(rf"{NAME}\.{ID}", path.name))
         return [(name.partition(".")[0], name.partition(".")[2]) for name in sorted(names)]
 
@@ -133,26 +163,31 @@ class AppFolders:
     def forget_filling(self, name: str, folder: str) -> None:
         (self.path / f".state/{name}.{folder}.from").unlink(missing_ok=True)
 
+    def pending_note(self, name: str, folder: str) -> Path:
+        if self.store is not None:
+            return self.mount_point / pending_name(name, folder)
+        return self.path / f".state/{name}.{folder}.pending"
+
     def pending(self, name: str, folder: str) -> Pending | None:
-        words = self.read_note(f".state/{name}.{folder}.pending").split()
+        words = self.read_note(self.pending_note(name, folder)).split()
         return Pending(words[0] == "foreign", tuple(words[1:])) if words else None
 
     def set_pending(self, name: str, folder: str, pending: Pending | None) -> None:
-        note = f".state/{name}.{folder}.pending"
+        note = self.pending_note(name, folder)
         if pending is not None:
             self.write_note(note, " ".join(("foreign" if pending.is_foreign else "empty", *pending.apps)))
             return
         with suppress(FileNotFoundError):
-            (self.path / note).unlink()
-            sync_path(self.path / ".state")
+            note.unlink()
+            sync_path(note.parent)
 
-    def read_note(self, name: str) -> str:
+    def read_note(self, name: str | Path) -> str:
         try:
             return (self.path / name).read_text(errors="replace")
         except FileNotFoundError:
             return ""
 
-    def write_note(self, name: str, text: str) -> None:
+    def write_note(self, name: str | Path, text: str) -> None:
         """Replace a small file durably."""
         self.prepare()
         path = self.path / name
@@ -171,7 +206,68 @@ class AppFolders:
                 remove_tree(self.path)
 
 
+@dataclass(frozen=True, slots=True)
+class Place:
+    """One folder of a volume on this node."""
+
+    folders: AppFolders
+    name: str
+    folder: str
+
+    @property
+    def mount(self) -> PrivateMount | None:
+        """The mount that has the folder; None for a plain one."""
+        return self.folders.mount
+
+    @property
+    def content(self) -> Path:
+        return self.folders.content(self.name, self.folder)
+
+    def exists(self) -> bool:
+        # A conversion may move it between the two calls.
+        return file_checks.is_dir(self.content) or file_checks.is_dir(self.content)
+
+    @property
+    def has_owners(self) -> bool:
+        return self.folders.has_owners(self.name, self.folder)
+
+    def pending(self) -> Pending | None:
+        return self.folders.pending(self.name, self.folder)
+
+    def set_pending(self, pending: Pending | None) -> None:
+        self.folders.set_pending(self.name, self.folder, pending)
+
+    def needs_preparing(self, app: str, *, is_container: bool) -> bool:
+        """Check whether the folder must be converted or seeded before this app uses it."""
+        if self.has_owners != is_container:
+            return True
+        return self.has_owners and (pending := self.pending()) is not None and app not in pending.apps
+
+    def create(self, owner: int | None, *, has_owners: bool) -> None:
+        """Create the folder durably. In a store, what the daemon creates belongs to the app or the containers' root."""
+        self.folders.prepare()
+        if self.mount is not None:
+            parent, owner = self.folders.mount_point, None
+        else:
+            parent = self.folders.prepare_owned(owner) if has_owners else self.folders.path
+        self.set_pending(Pending() if has_owners else None)
+        content = parent / self.content.name
+        content.mkdir(mode=0o700)
+        content.chmod(0o755 if has_owners else 0o700)
+        if owner is not None and content.lstat().st_uid != owner:
+            os.chown(content, owner, owner, follow_symlinks=False)
+        sync_path(content)
+        sync_path(parent)
+
+
+def pending_name(name: str, folder: str) -> str:
+    """Return the name of a folder's `Pending` note in the root of a store."""
+    return f".{name}.{folder}.pending"
+
+
 def apps_in(root: Path) -> list[str]:
+    from consensus.ledger.features.volumes import NAME  # a child of `calls.py` starts faster without it
+
     return sorted(path.name for path in root.glob("*") if re.fullmatch(NAME, path.name) and path.is_dir())
 
 

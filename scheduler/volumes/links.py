@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path, PurePosixPath
@@ -20,6 +21,7 @@ from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes.fixed_paths import is_volume_target
 from scheduler.runtimes.messages import BUILD_FAILED
 from scheduler.volumes.file_copies import remove, replacing, share
+from scheduler.volumes.folders import MOUNT_POINT
 
 
 def collect(work: Path, spec: VolumeSpec, content: Path, *, has_ended: bool) -> None:
@@ -44,7 +46,7 @@ def collect(work: Path, spec: VolumeSpec, content: Path, *, has_ended: bool) -> 
             if collected and kept not in ("", collected, own):
                 share(content, place.name, content, f"{place.name}.conflict-{secrets.token_hex(3)}")
             _store(work, spec.path, place, content)
-        note.write_text(_version(place))
+        note.write_text(_version(content / place.name))  # the app may have replaced its own file again
         if has_ended:
             sync_file_system(content)
             with replacing(work, spec.path) as fresh:
@@ -52,6 +54,22 @@ def collect(work: Path, spec: VolumeSpec, content: Path, *, has_ended: bool) -> 
             for suffix in JOURNALS:
                 remove(work, spec.path + suffix)
             note.unlink()
+
+
+def is_replaced(work: Path, spec: VolumeSpec, *, is_news_needed: bool = False) -> bool:
+    """Return whether `collect` has anything to do. This does not look at the volume.
+
+    Args:
+        is_news_needed: Return False for a file that is unchanged since it was collected.
+    """
+    if not spec.is_file and spec.path in read_mounts(work):
+        return False
+    with UnlessGone(), entry(work, spec.path) as place:
+        note = work.with_name(f"collected-{spec.name}")
+        if is_news_needed and note.exists() and note.read_text() == _version(place):
+            return False
+        return not stat.S_ISLNK(place.lstat().st_mode)
+    return False
 
 
 def _store(work: Path, path: str, place: Path, content: Path) -> None:
@@ -80,7 +98,10 @@ def remove_link(work: Path, path: str, volumes: Path) -> None:
 
 
 def is_volume_link(link: Path, volumes: Path) -> bool:
+    """Return whether a link leads to a volume, given the parent of a plain folder or of one in the store."""
     target = link.readlink()
+    if volumes.name == MOUNT_POINT:
+        volumes = volumes.parent
     return target.is_relative_to(volumes) or is_volume_target(target)
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
+from consensus.ledger.features.volume_records import AppVolumes
 from scheduler.runtimes import procfs
 from scheduler.runtimes.private_mount import PrivateMount
-from scheduler.volumes.folders import AppFolders
+from scheduler.volumes.calls import NotMountedError
+from scheduler.volumes.folders import AppFolders, MountedStore, Place
 
 
 class Mounts:
@@ -28,3 +31,19 @@ class Mounts:
     def get(self, app: str) -> PrivateMount | None:
         mount = self._mounts.get(app)
         return mount if mount is not None and mount.is_alive() else None
+
+    def folders(self, app: str, record: AppVolumes | None) -> AppFolders:
+        """Return the folders in an app's store.
+
+        Raises:
+            NotMountedError: This node has no primary for it.
+        """
+        mount = self.get(app)
+        if mount is None or record is None or record.replication is None:
+            raise NotMountedError(app)
+        return AppFolders(self._root, app, MountedStore(mount, record.replication.id, record.replication.has_owners))
+
+
+def mount_of(places: Iterable[Place]) -> PrivateMount | None:
+    """Return the mount that a process needs to see all of these folders of one app."""
+    return next((place.mount for place in places if place.mount is not None), None)

@@ -11,7 +11,9 @@ from scheduler.agent.written_files import INVENTORY, kept_paths, read_inventory,
 from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes import procfs
 from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.volumes import first_files, links
+from scheduler.volumes.folders import AppFolders
 from scheduler.volumes.merged import MergedVolume
 
 
@@ -38,6 +40,20 @@ class VolumeRun:
         """Return whether the primary that served its replicated volumes has ended. No other one can serve this run."""
         return bool(self.primary) and not procfs.is_running(*self.primary)
 
+    def uses(self, folder: str, *, is_replicated: bool) -> bool:
+        """Return whether it has the folder with this name. A converted volume keeps the name of its plain folder."""
+        return folder in self.folders and (folder in self.replicated) == is_replicated
+
+    def folder_at(self, path: str) -> str:
+        return self.folders[self.paths.index(path)]
+
+    def spec_at(self, path: str) -> VolumeSpec:
+        return VolumeSpec(self.folder_at(path).partition(".")[0], path, is_file=path in self.files)
+
+    def mount(self, folders: AppFolders) -> PrivateMount:
+        """Return the mount that has its replicated volumes."""
+        return PrivateMount(self.primary[0], self.primary[1], str(folders.mount_point))
+
     def stored(self) -> dict[str, object]:
         """Return the fields for its file. The previous release can read those of a run that needs no newer one."""
         newer = ("merged", "excluded", "linked", "replicated", "primary")
@@ -61,8 +77,8 @@ def with_mixed_folders(plan: ReplicaPlan, replica: Path, new: Container[str]) ->
 
 
 def take_files(work: Path, plan: ReplicaPlan, contents: Mapping[str, Path]) -> None:
-    """Put what the app has written in a folder in which nothing runs into its volumes, and give it theirs."""
-    for spec in plan.volumes:
+    """Put what the app has written in a folder in which nothing runs into these volumes, and give it theirs."""
+    for spec in (each for each in plan.volumes if each.name in contents):
         content = contents[spec.name]
         if spec.is_file:
             first_files.follow_file_name(spec, content)
@@ -77,11 +93,9 @@ def take_files(work: Path, plan: ReplicaPlan, contents: Mapping[str, Path]) -> N
 
 
 def collect(run: VolumeRun, volumes: Path, path: str, *, has_ended: bool) -> None:
-    """Put the changes at one of a run's paths that its volume has not seen into that volume."""
-    folder, work = run.folders[run.paths.index(path)], Path(run.work)
+    """Put the changes at one of a run's paths that its plain volume has not seen into that volume."""
     if path not in run.merged:
-        spec = VolumeSpec(folder.partition(".")[0], path, is_file=path in run.files)
-        links.collect(work, spec, volumes / folder, has_ended=has_ended)
+        links.collect(Path(run.work), run.spec_at(path), volumes / run.folder_at(path), has_ended=has_ended)
         return
     volume = _merged(run, volumes, path)
     # The folder of an `apps exec` command is a replica's, and may be deleted while the command runs.
@@ -90,11 +104,12 @@ def collect(run: VolumeRun, volumes: Path, path: str, *, has_ended: bool) -> Non
 
 
 def refresh(run: VolumeRun, volumes: Path) -> None:
-    """Give a running replica the files that another run has put into its `file` and `writes` volumes."""
+    """Give a running replica the files that another run has put into its plain `file` and `writes` volumes."""
     if not run.work:
         return
     for path in run.files:
-        collect(run, volumes, path, has_ended=False)
+        if run.folder_at(path) not in run.replicated:
+            collect(run, volumes, path, has_ended=False)
     for path in run.merged:
         if (volume := _merged(run, volumes, path)) is not None:
             volume.collect(with_deletions=True)
@@ -108,7 +123,7 @@ def unlinked_databases(run: VolumeRun, volumes: Path) -> list[str]:
 
 
 def _merged(run: VolumeRun, volumes: Path, path: str) -> MergedVolume | None:
-    work, content = Path(run.work), volumes / run.folders[run.paths.index(path)]
+    work, content = Path(run.work), volumes / run.folder_at(path)
     if not (run.work and work.is_dir() and work.with_name(INVENTORY).exists() and content.is_dir()):
         return None  # the run's folder or the volume has been removed
     return MergedVolume(work, path, content, run.excluded, is_process=bool(run.app))

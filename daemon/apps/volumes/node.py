@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
-from pathlib import Path
 
 import trio
 
@@ -27,8 +26,9 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.runner import Runner
 from scheduler.volumes.attachments import Attachments
-from scheduler.volumes.contents import Contents, Place
-from scheduler.volumes.folders import apps_in
+from scheduler.volumes.calls import call
+from scheduler.volumes.contents import Contents
+from scheduler.volumes.folders import Place, apps_in
 from scheduler.volumes.pacing import Pacing
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.tools.tools import VolumeTools
@@ -126,14 +126,17 @@ class VolumeNode:
         context, folders = self.context, self.context.attachments.folders(app)
         await context.latest_record(app)
         async with self._setting_aside:
-            kept = {(each.app, each.name, each.folder) for each in self._leftovers() if each.is_kept}
-        if (app, name, folder) not in kept or not folders.content(name, folder).is_dir():
+            kept = {(each.app, each.name, each.folder): each for each in self._leftovers() if each.is_kept}
+        place = (
+            None if (leftover := kept.get((app, name, folder))) is None else context.attachments.place(app, leftover)
+        )
+        if place is None or not await call(place.mount, place.exists):
             raise MissingError(f"this node has no folder {folder} of {app}/{name}")
-        place = Place(folders, name, folder)
-        job = await context.contents.job(folders, has_owners=place.has_owners, name=secrets.token_hex(4))
-        content, is_foreign = place.content, (pending := place.pending) is not None and pending.is_foreign
+        job = await context.contents.job(place.folders, has_owners=place.has_owners, name=secrets.token_hex(4))
+        pending = await call(place.mount, place.pending)
+        content, is_foreign = place.content, pending is not None and pending.is_foreign
         async with self._exports:
-            await context.attachments.stop(app, partial(_uses, content))
+            await context.attachments.stop(app, partial(_uses, place))
             await trio.to_thread.run_sync(folders.prepare)
             await trio.to_thread.run_sync(context.contents.give, place)
             try:
@@ -184,11 +187,13 @@ class VolumeNode:
         attachments = self.context.attachments
         for leftover in (each for each in self._leftovers() if not each.is_kept):
             app, folders = leftover.app, attachments.folders(leftover.app)
+            if leftover.is_replicated and attachments.mounts.get(app) is None:
+                continue
             async with self._setting_aside:
-                content = folders.content(leftover.name, leftover.folder)
-            await attachments.stop(app, partial(_uses, content))
+                place = attachments.place(app, leftover)
+            await attachments.stop(app, partial(_uses, place))
             async with attachments.jobs[app]:
-                await self.context.contents.delete(Place(folders, leftover.name, leftover.folder))
+                await self.context.contents.delete(place)
                 await self.context.propose(Tidied(deleted=(leftover,)))
                 async with attachments.locks[app]:
                     known = self.context.core.ledger.state.volumes.folders_on(self.context.me)
@@ -213,5 +218,5 @@ class VolumeNode:
             self._uploads_at = trio.current_time()
 
 
-def _uses(content: Path, run: VolumeRun) -> bool:
-    return content.name in run.folders
+def _uses(place: Place, run: VolumeRun) -> bool:
+    return run.uses(place.content.name, is_replicated=place.mount is not None)

@@ -31,8 +31,8 @@ from daemon.apps.volumes.repositories import FOR_CONTAINERS
 from daemon.apps.volumes.snapshots import Snapshots
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaStage
 from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError
-from scheduler.volumes.contents import Place
-from scheduler.volumes.folders import Pending
+from scheduler.volumes.calls import call
+from scheduler.volumes.folders import Pending, Place
 from scheduler.volumes.steps import Step, fill_part, fill_sources, next_step
 from scheduler.volumes.tools.worker import marks
 from scheduler.volumes.tools.worker.restic import EMPTY
@@ -61,7 +61,6 @@ class Operations:
         self._app = app
         self._snapshots = snapshots
         self._stop_app = stop_app
-        self._folders = context.attachments.folders(app)
 
     async def perform(self, operation: VolumeOperation) -> None:
         """Perform the step of this phase. Return when the operation has moved on, or after trying to abort it."""
@@ -133,13 +132,13 @@ class Operations:
 
         A folder that is complete is not touched again: a commit whose outcome was unknown may have made it the volume.
         """
-        folders = self._folders
         for name, source in fill_sources(record).items():
+            folders = self._context.attachments.folders(self._app, in_store=record.fills_store(name))
             part = None if operation.kind is OperationKind.IMPORT else fill_part(record, name)
             place, note = Place(folders, name, operation.id), source or "nothing"
             if part is not None and part.ownership is not None:
                 note += f" {astuple(part.ownership)}"
-            base = await trio.to_thread.run_sync(folders.filled_from, name, operation.id)
+            base = await call(place.mount, folders.filled_from, name, operation.id)
             if base == note:
                 continue
             async with self._snapshots.lock:
@@ -150,16 +149,22 @@ class Operations:
                 elif part is not None:
                     await self._restore(record, place, part, base.partition(" ")[0])
                 else:
-                    await self._context.contents.make_empty(place, has_owners=False)
+                    await self._context.contents.make_empty(place, has_owners=_is_for_containers(place, False))
                 await trio.to_thread.run_sync(folders.set_filled_from, name, operation.id, note)
 
     async def _restore(self, record: AppVolumes, place: Place, part: SnapshotPart, base: str) -> None:
         context, ownership = self._context, part.ownership
         has_owners = ownership is not None
-        if place.has_owners != has_owners:
+        if _is_for_containers(place, has_owners) != has_owners:
+            why = "it is from before the app changed between a process and a container"
+            hint = "export the snapshot with `freecloud volumes export`, and import that archive"
+            raise FailedError(
+                f"cannot restore the snapshot into the replicated volume {place.name}", why=why, hint=hint
+            )
+        if place.has_owners != has_owners or (place.mount is not None and not await call(place.mount, place.exists)):
             await context.contents.make_empty(place, has_owners=has_owners)
             base = ""
-        job = await context.contents.job(self._folders, has_owners=has_owners)
+        job = await context.contents.job(place.folders, has_owners=has_owners)
         async with context.repositories.serve(record.repository) as repository:
             await context.tools.restore(job, repository, part.restic_id, place.content, base, ownership)
         if ownership is not None:
@@ -171,8 +176,9 @@ class Operations:
         has_owners = upload.startswith(FOR_CONTAINERS) or (
             users[0].container is not None if users else await self._is_marked(upload)
         )
+        has_owners = _is_for_containers(place, has_owners)
         await context.contents.make_empty(place, has_owners=has_owners)
-        job = await context.contents.job(self._folders, has_owners=has_owners)
+        job = await context.contents.job(place.folders, has_owners=has_owners)
         ownership = (before.ownership if before else None) or Ownership(0, 0, 0o755)
         room_bytes = max(0, context.core.headroom.data_use().free_bytes - SPARE_BYTES)
         # The mirror needs as much again, and can use the space of the archive, which is deleted.
@@ -221,10 +227,15 @@ class Operations:
         return is_waiting or any(each.remark is ReplicaRemark.COMPLETED for each in reports)
 
 
+def _is_for_containers(place: Place, is_preferred: bool) -> bool:
+    """Return the form of a new folder. All folders in a store have the same one."""
+    return is_preferred if place.mount is None else place.has_owners
+
+
 async def _note_pending(place: Place, *, has_files: bool, is_foreign: bool) -> None:
     """Note what the next container has to do with a folder that was filled."""
     pending = None if has_files and not is_foreign else Pending(is_foreign=has_files)
-    await trio.to_thread.run_sync(place.set_pending, pending)
+    await call(place.mount, place.set_pending, pending)
 
 
 def _operation_of(record: AppVolumes | None) -> VolumeOperation | None:

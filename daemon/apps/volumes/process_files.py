@@ -22,7 +22,8 @@ from scheduler.agent.file_kinds import JOURNALS
 from scheduler.agent.replica import Replica
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.messages import ReplicaPlan
-from scheduler.volumes import run_files
+from scheduler.volumes import exchange, run_files
+from scheduler.volumes.calls import NotMountedError
 from scheduler.volumes.run_files import VolumeRun
 
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
@@ -66,6 +67,8 @@ class ProcessFiles:
                 await replica.restart_in_place()
         try:
             unlinked = await self._exchange(main)
+        except NotMountedError:
+            return  # the replicas are about to be stopped
         except (FailedError, OSError) as error:
             text = f"cannot exchange files between {main} and its processes: {error}"
             if self._failures.get(main) != text:
@@ -84,6 +87,9 @@ class ProcessFiles:
             began = trio.current_time()
             runs = [run for run, _ in await attachments.live(main) if run.role == "replica"]
             unlinked = await trio.to_thread.run_sync(exchange_files, runs, attachments.folders(main).path)
+            if len(runs) > 1:
+                for run in runs:
+                    await exchange.exchange_replicated(run, attachments.folders(main))
             self._busy_s += trio.current_time() - began
         return unlinked
 

@@ -183,6 +183,7 @@ class VolumeService:
 
     async def _serve_files(self, caller: Caller, request: FindFiles) -> AsyncIterator[FoundFiles]:
         from scheduler.agent import app_tree
+        from scheduler.volumes.calls import call
 
         attachments, stored = self._node.context.attachments, set[str]()
         record = self._core.ledger.state.volumes.apps.get(request.app)
@@ -190,8 +191,8 @@ class VolumeService:
             await attachments.collect(request.app)
             for spec in request.volumes:
                 if record is not None and (volume := record.volume(spec.name)) is not None:
-                    content = attachments.folders(request.app).content(volume.name, volume.folder)
-                    entries = await trio.to_thread.run_sync(app_tree.walk, content, ".")
+                    place = attachments.place(request.app, volume)
+                    entries = await call(place.mount, app_tree.walk, place.content, ".")
                     stored.update(app_tree.join(spec.path, path) for path in entries)
         except OSError as error:
             raise FailedError(f"cannot read the volumes of {request.app}: {error}") from error

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from math import inf
 
@@ -23,8 +24,10 @@ from daemon.apps.volumes.early_snapshots import EarlySnapshots
 from daemon.base.clock import wall_ms
 from mesh.backoff import delay_s
 from mesh.errors import ConflictError, FailedError, FreecloudError
-from scheduler.volumes.attachments import missing_folder
-from scheduler.volumes.contents import Place
+from scheduler.volumes import place_checks
+from scheduler.volumes.calls import call
+from scheduler.volumes.folders import Place
+from scheduler.volumes.mounted import mount_of
 from scheduler.volumes.repository import Repository
 from scheduler.volumes.steps import UNNAMED, may_save, snapshot_interval_s, volumes_to_save
 from scheduler.volumes.tools.changes import has_changed
@@ -76,7 +79,8 @@ class Snapshots:
             await self._early.run_round(record)
 
     def _has_changed(self, record: AppVolumes, volumes: list[Volume]) -> bool:
-        places = (Place(self._folders, each.name, each.folder) for each in volumes)
+        """Look at the plain volumes only, because replication protects the others."""
+        places = (Place(self._folders, each.name, each.folder) for each in volumes if not each.is_replicated)
         return any(has_changed(self._source(record, each, pause=False)) for each in places)
 
     def _scheduled_at(self, record: AppVolumes) -> float:
@@ -146,8 +150,8 @@ class Snapshots:
     async def _take(self, reason: Reason, step: tuple[str, Phase]) -> int:
         context, app = self._context, self._app
         record, specs = await self._own_record(), context.specs(app)
-        volumes = await trio.to_thread.run_sync(self._present, volumes_to_save(record, specs, reason), reason)
-        if not volumes and not step[0]:
+        places = await self._present(volumes_to_save(record, specs, reason), reason)
+        if not places and not step[0]:
             return 0
         await context.attachments.collect(app)
         read_at = trio.current_time()
@@ -161,14 +165,14 @@ class Snapshots:
                 yield
 
         found: list[SnapshotPart] = []
-        places = [Place(self._folders, each.name, each.folder) for each in volumes]
         for has_owners in sorted({place.has_owners for place in places}):  # a running app uses only one of the forms
             chosen = [place for place in places if place.has_owners == has_owners]
             sources = [self._source(record, each, specs.get(each.name, UNNAMED).pause) for each in chosen]
             job = await context.contents.job(self._folders, has_owners=has_owners)
+            job = replace(job, joins=mount_of(chosen))
             async with self._repository(record) as repository:
                 saved = await context.tools.save(job, sources, repository, paused)
-            found += [await trio.to_thread.run_sync(_part, each, saved[each.name]) for each in chosen]
+            found += [await _part(each, saved[each.name]) for each in chosen]
             read_times.append(read_at)
         parts = tuple(sorted(found, key=lambda part: part.name))
         age_ms = round((trio.current_time() - min(read_times, default=read_at)) * 1000)
@@ -176,19 +180,20 @@ class Snapshots:
             await context.propose(RecordSnapshot(app, record.repository, record.epoch, reason, parts, age_ms, *step))
         )
 
-    def _present(self, volumes: list[Volume], reason: Reason) -> list[Volume]:
+    async def _present(self, volumes: list[Volume], reason: Reason) -> list[Place]:
         """Check the folders. Only a restore accepts a missing one, because it is the cure."""
-        self._folders.prepare()
-        present = [each for each in volumes if self._folders.content(each.name, each.folder).is_dir()]
-        if reason is not Reason.RESTORE and (missing := [each for each in volumes if each not in present]):
-            raise missing_folder(self._app, missing[0].name)
-        for each in present:
-            self._context.contents.give(Place(self._folders, each.name, each.folder))
+        await trio.to_thread.run_sync(self._folders.prepare)
+        places = [self._context.attachments.place(self._app, each) for each in volumes]
+        present = await call(mount_of(places), place_checks.existing, places)
+        if reason is not Reason.RESTORE and (missing := [each for each in places if each not in present]):
+            raise place_checks.missing_folder(self._app, missing[0].name)
+        for place in present:
+            await trio.to_thread.run_sync(self._context.contents.give, place)
         return present
 
     def _source(self, record: AppVolumes, place: Place, pause: bool) -> Source:
         parent, state = record.latest(place.name), self._folders.state(place.name, place.folder)
-        return Source(place.name, place.content, state, pause, "" if parent is None else parent.restic_id)
+        return Source(place.name, place.content, state, pause, "" if parent is None else parent.restic_id, place.mount)
 
     async def prune(self) -> None:
         """Delete expired snapshots from the repository, if enough have been taken or a volume was removed.
@@ -228,7 +233,9 @@ class Snapshots:
         return record
 
 
-def _part(place: Place, saved: Saved) -> SnapshotPart:
-    is_foreign = (pending := place.pending) is not None and pending.is_foreign
-    ownership = None if saved.ownership is None else Ownership(*saved.ownership, is_foreign)
+async def _part(place: Place, saved: Saved) -> SnapshotPart:
+    if saved.ownership is None:
+        return SnapshotPart(place.name, saved.snapshot, saved.size_bytes)
+    pending = await call(place.mount, place.pending)
+    ownership = Ownership(*saved.ownership, pending is not None and pending.is_foreign)
     return SnapshotPart(place.name, saved.snapshot, saved.size_bytes, ownership)

@@ -17,8 +17,10 @@ from mesh.loop.sleep import sleep_on_grid
 from mesh.sizes import manifest_size
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
 from scheduler.agent.replica_files import read_mounts
-from scheduler.volumes.attachments import missing_folder
-from scheduler.volumes.contents import Place
+from scheduler.volumes import exchange
+from scheduler.volumes.calls import NotMountedError, call
+from scheduler.volumes.links import is_replaced
+from scheduler.volumes.place_checks import missing_folder
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.steps import UNNAMED
 
@@ -39,6 +41,7 @@ class Usage:
         self._snapshots = snapshots
         self._used: dict[str, int] = {}
         self._problems: list[str] = []
+        self._unreplicated: list[str] = []
         self._walked_at, self._walk_s, self._free_bytes = -inf, 0.0, 0
 
     async def run(self) -> None:
@@ -55,9 +58,23 @@ class Usage:
                     began, self._free_bytes, epoch = trio.current_time(), self._free(), record.epoch
                     self._used, self._problems = await self._measure(record, runs)
                     self._walked_at, self._walk_s = began, trio.current_time() - began
+                await self._replicate_replaced_files()
                 self._block_if_full()
                 await self._report(record)
             await sleep_on_grid()
+
+    async def _replicate_replaced_files(self) -> None:
+        """Copy a file that the app has renamed over the link of a replicated `file` volume into the store."""
+        attachments, self._unreplicated = self._context.attachments, []
+        for run in [each for each in attachments.runs.get(self._app, {}).values() if each.replicated and each.files]:
+            try:
+                changed = await trio.to_thread.run_sync(exchange.changed_replacements, run)
+                if changed and run.role == "replica":
+                    await attachments.collect(self._app)
+            except NotMountedError:
+                continue  # the run is about to be stopped
+            except (FreecloudError, OSError) as error:
+                self._unreplicated.append(f"cannot replicate a file that the app has replaced: {error}")
 
     def _free(self) -> int:
         return self._context.core.headroom.data_use().free_bytes
@@ -70,14 +87,16 @@ class Usage:
         return trio.current_time() - self._walked_at >= max(least_s, self._walk_s / share)
 
     async def _measure(self, record: AppVolumes, runs: list[VolumeRun]) -> tuple[dict[str, int], list[str]]:
-        folders, used, problems = self._context.attachments.folders(self._app), {}, []
+        used, problems = {}, []
         for volume in record.volumes:
-            place = Place(folders, volume.name, volume.folder)
             try:
-                if await trio.to_thread.run_sync(place.exists):
+                place = self._context.attachments.place(self._app, volume)
+                if await call(place.mount, place.exists):
                     used[volume.name] = await self._context.contents.measure(place)
                 else:
                     problems.append(str(missing_folder(self._app, volume.name)))
+            except NotMountedError:
+                continue  # the state of the members tells why
             except (FreecloudError, OSError) as error:
                 problems.append(f"cannot measure volume {volume.name}: {error}")
         return used, problems + await trio.to_thread.run_sync(self._replaced_links, runs)
@@ -86,6 +105,13 @@ class Usage:
         problems = []
         for run, path in ((each, path) for each in runs if each.role == "replica" for path in each.paths):
             with suppress(OSError):  # the replica has ended
+                if path in run.files and run.folder_at(path) in run.replicated:
+                    if is_replaced(Path(run.work), run.spec_at(path)):
+                        problems.append(
+                            f"the app replaced the link {path}, so a failover can lose the last seconds of its writes"
+                            " (use a `path` volume for its folder instead)"
+                        )
+                    continue
                 if path in run.files or path in run.merged or path in read_mounts(Path(run.work)):
                     continue
                 if not (link := Path(run.work, path)).is_symlink() and link.exists():
@@ -109,7 +135,9 @@ class Usage:
 
     async def _report(self, record: AppVolumes) -> None:
         blocked = self._context.attachments.blocked.get(self._app, "")
-        problem = "; ".join(filter(None, (blocked, *(self._problems or [self._snapshots.problem]))))
+        problem = "; ".join(
+            filter(None, (blocked, *self._unreplicated, *(self._problems or [self._snapshots.problem])))
+        )
         if problem[:TEXT_CHARACTERS_MAX] != record.problem or any(
             self._differs(each.name, each.used_bytes) for each in record.volumes
         ):

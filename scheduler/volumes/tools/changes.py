@@ -14,6 +14,7 @@ from pathlib import Path
 from mesh.dataclass import dataclass
 from scheduler.runtimes.procfs import boot_id
 from scheduler.volumes.tools.model import Source
+from scheduler.volumes.tools.worker.settling import flush_mappings
 from scheduler.volumes.tools.worker.tree import fingerprint, ownership_of, walk
 
 RECORD = "saved.json"
@@ -31,7 +32,7 @@ class Record:
 
 
 def has_changed(source: Source) -> bool:
-    """Return False only if the directory certainly equals its parent snapshot. Lists directories, and opens no file."""
+    """Return False only if the directory certainly equals its parent snapshot. It reads no file's content."""
     return unchanged_record(source) is None
 
 
@@ -41,6 +42,8 @@ def unchanged_record(source: Source) -> Record | None:
     try:
         if record and record.outside and tuple(record.outside) != ownership_of(str(source.folder)):
             return None
+        if record and record.fingerprint and source.mount is not None:
+            flush_mappings(str(source.folder))
         if record and record.fingerprint and record.fingerprint == fingerprint(walk(str(source.folder))):
             return record
     except OSError:
@@ -55,12 +58,21 @@ def read_record(source: Source) -> Record | None:
         record = Record(*fields)
     except OSError, ValueError, TypeError:
         return None
-    return record if (boot, record.snapshot) == (boot_id(), source.parent) else None
+    return record if (boot, record.snapshot) == (boot_id() + mount_key(source), source.parent) else None
 
 
-def write_record(state: Path, record: Record) -> None:
-    (state / RECORD).write_text(json.dumps([boot_id(), *astuple(record)]))
+def mount_key(source: Source) -> str:
+    """Identify the primary that serves a source. The next one may have lost changes, as after a power cut."""
+    return "" if source.mount is None else f" {source.mount.pid} {source.mount.start_time}"
+
+
+def write_record(source: Source, record: Record) -> None:
+    (source.state / RECORD).write_text(json.dumps([boot_id() + mount_key(source), *astuple(record)]))
 
 
 def remove_record(state: Path) -> None:
     (state / RECORD).unlink(missing_ok=True)
+
+
+def unchanged_records(sources: Sequence[Source]) -> dict[str, Record | None]:
+    return {source.name: unchanged_record(source) for source in sources}

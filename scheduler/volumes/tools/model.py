@@ -9,6 +9,7 @@ from mesh.dataclass import dataclass
 
 if TYPE_CHECKING:
     from scheduler.containers.host import ContainerHost
+    from scheduler.runtimes.private_mount import PrivateMount
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +19,7 @@ class Job:
     user: str  # the name for `Sandbox.owner_of`, which must give the uid of the app's own runs
     folder: Path  # its parent exists, and the user can traverse it; the caller removes it
     host: ContainerHost | None = None  # for a container's volumes, whose files keep their owners
+    joins: PrivateMount | None = None  # the store that has the job's folders
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +31,7 @@ class Source:
     state: Path  # holds the mirror and the notes; the tools create it, and the caller removes it with `folder`
     pause: bool
     parent: str  # the id of the volume's latest snapshot, or ""
+    mount: PrivateMount | None = None  # the store that has `folder`
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,7 @@ class SeenFolder:
     root: Path  # its writable layer, or one of its volumes
     path: str  # absolute, as if `root` were the root directory
     image_id: str = ""  # the image below the layer; "" for a volume
+    mount: PrivateMount | None = None  # the store that has `root`
 
 
 @dataclass(frozen=True, slots=True)

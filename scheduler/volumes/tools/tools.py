@@ -8,7 +8,7 @@ a FreecloudError with the cause of a failure, and kills its processes when it is
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -22,6 +22,7 @@ from scheduler.containers.model import IMAGE_FOLDER
 from scheduler.runtimes.procfs import boot_id
 from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
+from scheduler.volumes.calls import call
 from scheduler.volumes.repository import Repository
 from scheduler.volumes.tools import changes, dumping
 from scheduler.volumes.tools.model import FirstMount, SeenFolder
@@ -69,7 +70,7 @@ class VolumeTools:
         _check_ids(*(source.parent for source in sources if source.parent))
         if not repository.exists:
             sources = [source if source.parent == EMPTY else replace(source, parent="") for source in sources]
-        saved = await trio.to_thread.run_sync(_unchanged, sources)
+        saved = _unchanged(sources, await call(job.joins, changes.unchanged_records, sources))
         changed = [source for source in sources if source.name not in saved]
         if not changed:
             return saved
@@ -77,7 +78,7 @@ class VolumeTools:
         with disk_errors(what):
             await self._workers.abandon(job)
             volumes = [await trio.to_thread.run_sync(self._prepare, job, source) for source in changed]
-            outside = [ownership_of(str(source.folder)) if job.host else None for source in changed]
+            outside = [await call(each.mount, ownership_of, str(each.folder)) if job.host else None for each in changed]
         request = {"task": "save", "volumes": volumes, "exists": repository.exists, "boot_id": boot_id()}
         folders, states = [source.folder for source in changed], [Path(volume["state"]) for volume in volumes]
         async with self._workers.start(job, Task(what, request, folders, states, repository, restic)) as worker:
@@ -92,7 +93,7 @@ class VolumeTools:
             record = replace(changes.Record(*results[source.name]), outside=seen)
             _check_ids(record.snapshot)
             with disk_errors(what):
-                await trio.to_thread.run_sync(changes.write_record, source.state, record)
+                await trio.to_thread.run_sync(changes.write_record, source, record)
             saved[source.name] = _saved(record)
         return saved
 
@@ -116,7 +117,7 @@ class VolumeTools:
         restic = await _restic_for(self._programs, what, repository, snapshot)
         with disk_errors(what):
             await self._workers.abandon(job)
-            was_kept = job.host is not None or await trio.to_thread.run_sync(self._workers.give, job, into)
+            was_kept = _is_created_by_caller(job) or await trio.to_thread.run_sync(self._workers.give, job, into)
         request = {"task": "restore", "snapshot": snapshot, "into": str(into), "base": base if was_kept else ""}
         task = Task(what, {**request, "ownership": _ids(ownership)}, (), (into,), repository, restic)
         async with self._workers.start(job, task) as worker:
@@ -137,7 +138,7 @@ class VolumeTools:
             UsageError: The archive is invalid, unsafe or too large. The caller removes what was unpacked.
         """
         what = "cannot import the archive"
-        if job.host is None:
+        if not _is_created_by_caller(job):
             with disk_errors(what):
                 await trio.to_thread.run_sync(self._workers.give, job, into)
         request = {"task": "unpack", "into": str(into), "bytes_max": bytes_max, "ownership": _ids(ownership)}
@@ -174,7 +175,7 @@ class VolumeTools:
             request["root"] = str(IMAGE_FOLDER)
             task = Task(what, request, (), (folder.parent,), image_id=seen.image_id, layer=seen.root)
         else:
-            task = Task(what, request | {"root": str(seen.root)}, (), (folder.parent,))
+            task = Task(what, request | {"root": str(seen.root)}, (seen.root,), (folder.parent,))
         async with self._workers.start(job, task) as worker:
             await worker.expect("result")
 
@@ -228,12 +229,13 @@ class VolumeTools:
 
     def _prepare(self, job: Job, source: Source) -> dict[str, Any]:
         """Ready a source's state for the worker, and describe the source to it. Blocks."""
-        source.folder.lstat()
+        if source.mount is None:
+            source.folder.lstat()
         make_passage(source.state)
         is_known = changes.read_record(source) is not None
         changes.remove_record(source.state)  # the mirror is about to differ from the recorded snapshot
         self._workers.give(job, source.state / "work")
-        paths = {"folder": str(source.folder), "state": str(source.state / "work")}
+        paths = {"folder": str(source.folder), "state": str(source.state / "work"), "mount": changes.mount_key(source)}
         return {"name": source.name, "pause": source.pause, "parent": source.parent, "known": is_known, **paths}
 
 
@@ -272,15 +274,19 @@ async def _restic_for(
     return await programs("restic")
 
 
-def _unchanged(sources: Sequence[Source]) -> dict[str, Saved]:
+def _unchanged(sources: Sequence[Source], records: Mapping[str, changes.Record | None]) -> dict[str, Saved]:
     """Return the sources that need no snapshot. If one needs a pause, the others could change before it."""
-    records = {source.name: changes.unchanged_record(source) for source in sources}
     needs_pause = any(source.pause and records[source.name] is None for source in sources)
     return {
         source.name: _saved(record)
         for source in sources
         if (record := records[source.name]) and not (source.pause and needs_pause)
     }
+
+
+def _is_created_by_caller(job: Job) -> bool:
+    """Return whether the folder to fill exists already, as one for containers or in a store does."""
+    return job.host is not None or job.joins is not None
 
 
 def _saved(record: changes.Record) -> Saved:

@@ -246,6 +246,7 @@ class Workers:
             memory_advice="the volume needs a node with more memory",
             stdio=streams.stdio,
             reads_own_files=True,
+            joins=job.joins,
             container=None if job.host is None else ToolRun(job.host, image_id=task.image_id, layer=task.layer),
         )
 

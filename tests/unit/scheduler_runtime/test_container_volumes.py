@@ -19,8 +19,8 @@ from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.runtime import NodeAppLimits
-from scheduler.volumes.contents import Contents, Place
-from scheduler.volumes.folders import AppFolders
+from scheduler.volumes.contents import Contents
+from scheduler.volumes.folders import AppFolders, Place
 from scheduler.volumes.tools.tools import Source, VolumeTools
 from tests.e2e.images import ARCHITECTURE, Entry
 from tests.tools.restic import programs, require_restic

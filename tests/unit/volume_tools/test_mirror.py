@@ -42,7 +42,9 @@ class Volume:
         before_pause()
         copy.update(is_paused=True)
         copy.save_notes()
-        changes.write_record(self.state, changes.Record(SNAPSHOT, 0, copy.fingerprint))
+        changes.write_record(
+            Source("data", self.folder, self.state, True, SNAPSHOT), changes.Record(SNAPSHOT, 0, copy.fingerprint)
+        )
         assert contents(self.copy) == contents(self.folder)
         return copy
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from scheduler.volumes.tools.worker import copying
 from scheduler.volumes.tools.worker.protocol import DISK, WorkerError, mebibytes, quoted
-from scheduler.volumes.tools.worker.settling import Stamps, settle, take_notes, write_notes
+from scheduler.volumes.tools.worker.settling import Stamps, flush_mappings, settle, take_notes, write_notes
 from scheduler.volumes.tools.worker.tree import GONE, Entry, entry_of, fingerprint, opened, scan, scan_unlocked
 
 RESERVE_BYTES = 256 << 20
@@ -33,10 +33,13 @@ class Mirror:
         state: The directory for the copy and its notes.
         boot_id: Notes from another boot are not trusted.
         keeps_owners: Copy each file's owner too.
+        is_replicated: The volume is in a mounted store.
     """
 
-    def __init__(self, folder: str, state: str, boot_id: str, *, keeps_owners: bool = False) -> None:
-        self._keeps_owners = keeps_owners
+    def __init__(
+        self, folder: str, state: str, boot_id: str, *, keeps_owners: bool = False, is_replicated: bool = False
+    ) -> None:
+        self._keeps_owners, self._is_replicated = keeps_owners, is_replicated
         self._folder, self._state, self._key = folder, state, f"mirror {boot_id}"
         self.path = f"{state}/mirror"
         notes = take_notes(state, self._key)
@@ -62,14 +65,16 @@ class Mirror:
         write_notes(self._state, self._key, settled=self._settled)
 
     def update(self, *, is_paused: bool) -> int:
-        """Make one pass, and return the number of bytes written. While the app is paused, nothing is flushed."""
+        """Make one pass, and return the number of bytes written. While the app is paused, no plain file is flushed."""
         scanned_ns, self._written_bytes = time.time_ns(), 0
+        if self._is_replicated:
+            flush_mappings(self._folder)
         entries = self.entries = scan(self._folder)
         self._remove_stale()
         known, copies = self._settled, self._copies
         self._settled = {path: known[path] for path in copies if known.get(path) == entries[path].stamp}
         changed = {path: entry for path, entry in entries.items() if path not in self._settled}
-        settled = set() if is_paused else settle(self._folder, changed, scanned_ns)
+        settled = set() if is_paused else settle(self._folder, changed, scanned_ns, is_replicated=self._is_replicated)
         self._needed_bytes = self._growth(changed)
         linked = [path for path in self._settled if entries[path].links > 1 or copies[path].links > 1]
         leaders = {entries[path].identity: path for path in linked}

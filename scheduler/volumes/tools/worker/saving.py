@@ -15,7 +15,7 @@ from scheduler.volumes.tools.worker import tree
 from scheduler.volumes.tools.worker.mirror import Mirror
 from scheduler.volumes.tools.worker.protocol import receive, send
 from scheduler.volumes.tools.worker.restic import EMPTY, INCOMPLETE, Restic, parse
-from scheduler.volumes.tools.worker.settling import RECENT_NS, settle, take_notes, write_notes
+from scheduler.volumes.tools.worker.settling import RECENT_NS, flush_mappings, settle, take_notes, write_notes
 
 CATCH_UP_BYTES, CATCH_UP_FILES = 256 << 20, 2000
 """After a pass that wrote more, or left more files unsettled, another pass shortens the pause."""
@@ -24,7 +24,10 @@ REREAD_BYTES_MAX = 256 << 20
 EXCLUDED_MAX = 200
 
 Volume = dict[str, Any]
-"""The fields of a `Source`, and `known`: whether the last successful snapshot from this state was the parent."""
+"""The fields of a `Source`, and `known`: whether the last successful snapshot from this state was the parent.
+
+`mount` is "" for a plain folder, and otherwise differs for each start of a primary.
+"""
 
 
 class Saver:
@@ -53,7 +56,11 @@ class Saver:
         for volume in volumes:
             with _about(volume["name"]):
                 mirrors[volume["name"]] = Mirror(
-                    volume["folder"], volume["state"], self._boot_id, keeps_owners=self._keeps_owners
+                    volume["folder"],
+                    volume["state"],
+                    self._boot_id + volume["mount"],
+                    keeps_owners=self._keeps_owners,
+                    is_replicated=bool(volume["mount"]),
                 )
         if not mirrors:
             return {}
@@ -84,16 +91,18 @@ class Saver:
 
     def _save_live(self, volume: Volume) -> tuple[str, int, str]:
         """Let restic read the volume itself, and make it read again the files whose changes it could overlook."""
-        folder, parent, key = volume["folder"], volume["parent"], f"live {self._boot_id}"
+        folder, parent, key = volume["folder"], volume["parent"], f"live {self._boot_id}{volume['mount']}"
         notes = take_notes(volume["state"], key)
         notes = notes if volume["known"] else None
         with suppress(FileNotFoundError):  # left from when the volume had `pause: true`
             tree.remove(f"{volume['state']}/mirror")
+        if is_replicated := bool(volume["mount"]):
+            flush_mappings(folder)
         scanned_ns, before = time.time_ns(), tree.scan(folder)
         stamps = {path: entry.stamp for path, entry in before.items()}
         known, unsettled = (notes["settled"], notes["unsettled"]) if notes else ({}, {})
         changed = {path: entry for path, entry in before.items() if known.get(path) != stamps[path]}
-        settled = settle(folder, changed, scanned_ns) | (before.keys() - changed.keys())
+        settled = settle(folder, changed, scanned_ns, is_replicated=is_replicated) | (before.keys() - changed.keys())
         suspects = [path for path, each in unsettled.items() if stamps.get(path) == each and before[path].is_file]
         size = tree.total_size(before.values())
         if not before:

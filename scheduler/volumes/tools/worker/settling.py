@@ -5,6 +5,7 @@ The ctime, unlike the mtime, cannot be set back, but a change can still leave it
 - A second write within the clock's resolution gets the same ctime.
 - A write through `mmap` updates the ctime only if the page was clean. Flushing the file makes all pages clean.
 - Some file systems, such as tmpfs, never update it for such a write.
+- In a replicated volume, such a write updates it only when the page is written back. See `flush_mappings`.
 
 A file is *settled* if its ctime was old, and it was flushed after that and before it was read. Stamps are compared
 only for equality, so a clock that steps back makes files unsettled and hides no change.
@@ -21,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.volumes.tools.worker.copying import next_data
-from scheduler.volumes.tools.worker.tree import GONE, Entry, opened
+from scheduler.volumes.tools.worker.tree import GONE, Entry, opened, walk
 
 RECENT_NS = 2_000_000_000
 FLUSHED_SINGLY_MAX = 100
@@ -33,10 +34,12 @@ TRACKS_MMAP = {0xEF53, 0x58465342, 0x9123683E, 0xF2F52010, 0x2FC12FC1, 0xCA451A4
 Stamps = dict[str, tuple[int, ...]]
 
 
-def settle(root: str, changed: Mapping[str, Entry], scanned_ns: int) -> set[str]:
+def settle(root: str, changed: Mapping[str, Entry], scanned_ns: int, *, is_replicated: bool = False) -> set[str]:
     """Flush the changed files of a scan that began at `scanned_ns`, and return the paths that are now settled."""
     old = {path for path, entry in changed.items() if entry.ctime_ns < scanned_ns - RECENT_NS}
     files = {path for path in old if changed[path].is_file}
+    if is_replicated:  # every part of a long `write` sets the ctime, and `flush_mappings` precedes the next scan
+        return old
     if not tracks_mmap(root):
         return old - files
     if len(files) > FLUSHED_SINGLY_MAX:
@@ -54,11 +57,27 @@ def settle(root: str, changed: Mapping[str, Entry], scanned_ns: int) -> set[str]
     return old
 
 
+def flush_mappings(root: str) -> None:
+    """Make the stamps in a replicated volume show all earlier writes through `mmap`.
+
+    `syncfs` would not do, because some kernels return from it before the file server has got the pages.
+    """
+    for path, entry in walk(root):
+        if entry.is_file and entry.size:
+            try:
+                with opened(root, path, entry) as descriptor:
+                    os.fdatasync(descriptor)
+            except OSError as error:
+                if error.errno not in GONE:
+                    raise
+
+
 def sync_file_system(folder: str) -> None:
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        os.fsync(descriptor)  # in a replicated volume, only this waits for a standby
     finally:
         os.close(descriptor)
 

@@ -1,0 +1,41 @@
+"""The blocking steps on the folders of volumes that `calls.py` runs most often. They import little."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mesh import file_checks
+from mesh.errors import FailedError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.volumes.folders import Place, sync_path
+
+
+def missing_folder(app: str, name: str) -> FailedError:
+    hint = f"put it back, or see `freecloud volumes snapshots {app}`"
+    return FailedError(f"the folder of volume {name} is missing", hint=hint, code="volume.missing")
+
+
+def existing(places: Sequence[Place]) -> list[Place]:
+    return [place for place in places if place.exists()]
+
+
+def require(places: Sequence[Place]) -> None:
+    for place in places:
+        if not place.exists():
+            raise missing_folder(place.folders.app, place.name)
+
+
+def unprepared(places: Sequence[Place], app: str, *, is_container: bool) -> list[Place]:
+    """Return the folders that must be converted or seeded before this app uses them. All must exist."""
+    require(places)
+    return [place for place in places if place.needs_preparing(app, is_container=is_container)]
+
+
+def delete_in_store(place: Place) -> None:
+    """Delete a folder with its notes, and return when the standbys have that too."""
+    for path in (place.folders.staging(place.name, place.folder), place.content):
+        remove_tree(path)
+        if file_checks.exists(path):
+            raise FailedError(f"cannot delete {path}")
+    place.set_pending(None)
+    sync_path(place.folders.mount_point)

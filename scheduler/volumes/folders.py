@@ -136,7 +136,7 @@ class AppFolders:
 
     def contents(self) -> list[tuple[str, str]]:
         """Return the volume name and the id of each folder that exists."""
-        from consensus.ledger.features.volumes import ID, NAME
+        from consensus.ledger.features.volume_records import ID, NAME
 
         parents = (self.path, self.owned) if self.store is None else (self.mount_point,)
         paths = (path for parent in parents for path in parent.glob("*.*"))
@@ -266,7 +266,7 @@ def pending_name(name: str, folder: str) -> str:
 
 
 def apps_in(root: Path) -> list[str]:
-    from consensus.ledger.features.volumes import NAME  # a child of `calls.py` starts faster without it
+    from consensus.ledger.features.volume_records import NAME
 
     return sorted(path.name for path in root.glob("*") if re.fullmatch(NAME, path.name) and path.is_dir())
 

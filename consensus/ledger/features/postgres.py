@@ -1,6 +1,6 @@
 """The cluster state for the managed PostgreSQL server: its members, its settings and its databases.
 
-`postgres_replication` has the rules that make failover safe.
+`replica_rules` and `postgres_replication` have the rules that make failover safe.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
+from consensus.ledger.features import replica_rules as rules
 from consensus.ledger.features.packages import LockedFile, PackageLock, is_valid
 from consensus.ledger.features.postgres_records import (
     LEVEL,
@@ -44,7 +45,7 @@ from mesh.errors import DamagedError, ProtocolError
 from mesh.names import NodeId
 
 DATABASES_MAX = 200
-RETIRED_MAX, SETTINGS_MAX, EXTENSIONS_MAX, REASON_CHARACTERS_MAX = 256, 64, 64, 300
+RETIRED_MAX, SETTINGS_MAX, EXTENSIONS_MAX = 256, 64, 64
 
 ID, NAME, LOCALE = r"[0-9a-f]{16}", r"[a-z0-9][a-z0-9_-]{0,39}", r"[A-Za-z0-9_-]{0,64}"
 """Ids and names become parts of paths, SQL and configuration files."""
@@ -135,15 +136,11 @@ class PostgresState:
         return done()
 
     def _confirm(self, server: Server, change: ConfirmEpoch, context: Context) -> Result:
-        if (server.primary.id, server.primary.node, server.epoch) != (change.member, context.proposer, change.epoch):
-            return conflict(WHAT, "its epoch changed meanwhile")
-        if server.standby is None and not server.is_alone:
-            return conflict(WHAT, "it has no standby")
+        if why := rules.why_not_confirmed(server, (change.member, context.proposer), change.epoch):
+            return conflict(WHAT, why)
         if not server.in_sync:
             self.server = replace(server, in_sync=True, origin=Origin.EXISTING, revision=server.revision + 1)
-            self.retired = tuple(
-                replace(each, keep=Keep.NO) if _is_replaced(each, server) else each for each in self.retired
-            )
+            self.retired = tuple(rules.after_barrier(self.retired, server))
         return done()
 
     def _change(self, server: Server, change: ChangeChain, context: Context) -> Result:
@@ -153,54 +150,27 @@ class PostgresState:
         after = after_step(server, change, context.index)
         if after is None or (after.is_star and self._facts().founded.feature_level < STAR_LEVEL):
             return conflict(WHAT, f"the step {step.value} is not safe in its current state")
-        if (after.epoch, after.successor) != (server.epoch, server.successor):
-            after = replace(after, changed_ms=context.time_ms, reason=change.reason[:REASON_CHARACTERS_MAX])
-        is_needed = server.origin is Origin.EXISTING and not after.in_sync
-        remaining = {each.id for each in after.members}
-        for gone in (each for each in server.members if each.id not in remaining):
-            if gone not in server.copies or change.keep is Keep.NO:
-                self._retire([gone], Keep.UNTIL_IN_SYNC if is_needed and gone in server.copies else Keep.NO, context)
-            elif change.keep is Keep.ALWAYS:
-                self._retire([gone], Keep.ALWAYS, context, reason=change.reason[:REASON_CHARACTERS_MAX])
-            else:
-                self._retire([gone], Keep.UNTIL_IN_SYNC, context, awaits_replica=True)
-        self.server = replace(after, revision=server.revision + 1)
+        has_data = server.origin is Origin.EXISTING
+        self._retire(rules.retired_by_step(server, after, change.member_change, context.time_ms, has_data=has_data))
+        self.server = rules.as_revision(server, after, change.reason, context.time_ms)
         return done()
 
     def _recover(self, server: Server, change: ForceRecovery, context: Context) -> Result:
         member = replace(change.member, index=context.index)
         if change.origin is Origin.EXISTING:
-            kept = (each for each in self.retired if each.keep is not Keep.NO)
             # Only its node knows whether a joiner's copy is complete.
             members = server.members if self._facts().founded.feature_level >= PAIR_LEVEL else server.copies
-            copies = {(each.id, each.node) for each in members} | {(each.id, each.node) for each in kept}
-            if (member.id, member.node) not in copies or self._facts().active(member.node) is None:
+            if not rules.is_recoverable(member, members, self.retired) or self._facts().active(member.node) is None:
                 return missing("that copy of the PostgreSQL server does not exist")
             if server.origin is not Origin.EXISTING and member.id == server.primary.id:
                 return conflict(WHAT, "that member has no data yet")
         elif refusal := self._refuse_new(member):
             return refusal
-        self.retired = tuple(each for each in self.retired if each.id != member.id)
-        self._keep(Keep.UNTIL_IN_SYNC, Keep.ALWAYS)
-        self._retire((each for each in server.copies if each.id != member.id), Keep.ALWAYS, context)
-        self._retire((each for each in server.members[len(server.copies) :] if each.id != member.id), Keep.NO, context)
-        self.server = replace(
-            server,
-            chain=(member,),
-            joiner=None,
-            epoch=server.epoch + 1,
-            revision=server.revision + 1,
-            in_sync=False,
-            is_alone=True,
-            origin=change.origin,
-            generation=server.generation + (member.id != server.primary.id),
-            changed_ms=context.time_ms,
-            reason="a user forced a recovery",
-            successor="",
-            is_cut_off=False,
-            is_rejoining=False,
-            is_behind=False,
-        )
+        earlier, self.retired = self.retired, ()
+        self._retire(rules.retired_after_recovery(earlier, server, member.id, context.time_ms))
+        generation = server.generation + (member.id != server.primary.id)
+        after = rules.after_recovery(server, member, context.time_ms)
+        self.server = replace(after, origin=change.origin, generation=generation)
         return done()
 
     def _configure(self, server: Server, change: Configure) -> Result:
@@ -223,15 +193,13 @@ class PostgresState:
         if names := (*self._databases, *self._unfinished):
             return conflict("cannot remove the PostgreSQL server", f"it has the database {min(names)}")
         self.retired = tuple(replace(each, keep=Keep.NO) for each in self.retired)
-        self._retire(server.members, Keep.NO, context)
+        self._retire(Retired(each.id, each.node, Keep.NO, context.time_ms) for each in server.members)
         self.server, self.dead_archives = None, (*self.dead_archives, server.id)[-RETIRED_MAX:]
         return done()
 
     def _tidy(self, change: DiscardCopies | Deleted, context: Context) -> Result:
         if isinstance(change, DiscardCopies):
-            self.retired = tuple(
-                replace(each, keep=Keep.NO) if each.id in change.ids and each.is_kept else each for each in self.retired
-            )
+            self.retired = tuple(rules.after_discard(self.retired, change.ids))
         else:
             mine = {(copy, context.proposer) for copy in change.copies}
             self.retired = tuple(each for each in self.retired if (each.id, each.node) not in mine)
@@ -297,15 +265,9 @@ class PostgresState:
             return usage("invalid member of the PostgreSQL server")
         return None if node is not None and node.trusted else conflict(WHAT, "that node is not a trusted member")
 
-    def _retire(
-        self, members: Iterable[Member], keep: Keep, context: Context, *, awaits_replica: bool = False, reason: str = ""
-    ) -> None:
+    def _retire(self, copies: Iterable[Retired]) -> None:
         """Record former members. Nothing deletes a directory that the limit pushes out of the list."""
-        new = (Retired(each.id, each.node, keep, context.time_ms, awaits_replica, reason) for each in members)
-        self.retired = (*self.retired, *(each for each in new if self._facts().active(each.node)))[-RETIRED_MAX:]
-
-    def _keep(self, old: Keep, new: Keep) -> None:
-        self.retired = tuple(replace(each, keep=new) if each.keep is old else each for each in self.retired)
+        self.retired = (*self.retired, *(each for each in copies if self._facts().active(each.node)))[-RETIRED_MAX:]
 
     def snapshot(self, at: int) -> bytes:
         databases = tuple(self._databases[name] for name in sorted(self._databases))
@@ -325,10 +287,6 @@ class PostgresState:
         self._databases.clear()
         self._databases.update({each.name: each for each in state.databases})
         self.server, self.retired, self.dead_archives = state.server, state.retired, state.dead_archives
-
-
-def _is_replaced(copy: Retired, confirmed: Server) -> bool:
-    return copy.keep is Keep.UNTIL_IN_SYNC and not (copy.awaits_replica and confirmed.is_alone)
 
 
 def _are_valid(platform: str, files: tuple[LockedFile, ...]) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from consensus.ledger.features.packages import LockedFile
-from consensus.ledger.features.replica_sets import Keep, Member, ReplicaSet, Retired, Step
+from consensus.ledger.features.replica_sets import Keep, Member, MemberChange, ReplicaSet, Retired, Step
 from consensus.ledger.ledger_entries import ForPart
 from mesh.added_fields import added
 from mesh.dataclass import dataclass
@@ -120,6 +120,10 @@ class ChangeChain:
     reason: str
     wal_ends: tuple[tuple[str, int, int], ...] = added(STAR_LEVEL, ())  # for a promotion: id, timeline and position
     keep: Keep = added(PAIR_LEVEL, Keep.NO)  # a copy that leaves stays for good, or until the server has a replica
+
+    @property
+    def member_change(self) -> MemberChange:
+        return MemberChange(self.step, self.member, self.reason, self.wal_ends, self.keep)
 
 
 @POSTGRES.message("postgres.recover")

@@ -63,7 +63,7 @@ class Step(Enum):
     HAND_OVER = "hand-over"  # the primary stops cleanly, so that its replicas get all of its log
     CUT_OFF = "cut-off"  # the replicas stop streaming, and report where their logs end
     RESUME = "resume"  # a hand-over or a cut-off is given up
-    DETACH = "detach"  # the only replica becomes the joiner, and the primary runs alone
+    DETACH = "detach"  # a replica becomes the joiner; if it was the only one, the primary runs alone
     # Only PostgreSQL has the steps below.
     RELOCATE = "relocate"  # a new member replaces a primary that has not created its data directory
     SWAP = "swap"  # the standby and the spare of a stored chain change places

@@ -15,6 +15,9 @@ from mesh.versioned import Codec, Limits
 
 PART = "volumes"
 
+NAME, ID = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", r"[0-9a-f]{16}"
+"""Names and ids become parts of paths."""
+
 VOLUMES = Codec(Limits(total_bytes_max=1 << 26, items_max=100_000))
 
 
@@ -110,7 +113,7 @@ class VolumeOperation:
     phase: Phase = Phase.SAVING
     started_ms: int = 0
     replaced: int = 0  # the number of its final snapshot
-    unsaved: str = ""  # why that snapshot failed; the old folders are then kept
+    unsaved: str = ""  # why that snapshot failed, so that the old folders are kept; or why a conversion needs none
     is_replicated: bool = added(31, False)  # an import creates its volume, if that is new, in the app's store
 
 

@@ -2,6 +2,9 @@
 
 An operation fills new folders and never changes the old ones. One entry then switches to the new folders, or abandons
 them. A node deletes a folder only when this state lists it as a leftover that is not kept.
+
+The folder of a replicated volume is in the app's store, whose members `volume_members` changes. The volumes' node is
+always that of the primary.
 """
 
 from __future__ import annotations
@@ -11,7 +14,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
+from consensus.ledger.features.replica_sets import Keep, Member, Retired
+from consensus.ledger.features.volume_members import NOT_ALL, StoreMembers
 from consensus.ledger.features.volume_records import (
+    ID,
+    NAME,
     PART,
     VOLUMES,
     AbortOperation,
@@ -19,17 +26,28 @@ from consensus.ledger.features.volume_records import (
     AdvanceOperation,
     AppVolumes,
     BeginOperation,
+    ChangeMembers,
+    ConfirmBarrier,
     DiscardLeftovers,
+    DiscardStores,
     DropSnapshots,
+    ForcePrimary,
     KeepPort,
     Leftover,
+    MembersEntry,
     OperationKind,
     Outcome,
     Phase,
     RecordSnapshot,
     RemoveVolumes,
+    Replication,
     ReportVolumes,
+    RequestMove,
+    RestartPrimary,
+    RetiredStore,
+    SetOwners,
     Tidied,
+    TidiedStores,
     Volume,
     VolumeOperation,
     VolumeSnapshot,
@@ -52,8 +70,8 @@ VOLUMES_MAX, EARLIER_VOLUMES_MAX = 64, 16
 
 LEFTOVERS_MAX, OUTCOMES_MAX, TEXT_CHARACTERS_MAX = 4096, 64, 600
 
-NAME, ID = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", r"[0-9a-f]{16}"
-"""Names and ids become parts of paths."""
+RELOCATIONS = (OperationKind.MOVE, OperationKind.RECOVER)
+"""The operations that fill plain folders for all volumes, and so end their replication."""
 
 
 class VolumesState:
@@ -70,23 +88,49 @@ class VolumesState:
         """The latest operations of all apps, oldest first."""
         self.dead_repositories: tuple[str, ...] = ()
         """The repositories of removed volumes, until the leader has deleted them."""
+        self._members = StoreMembers(facts)
+
+    @property
+    def retired(self) -> tuple[RetiredStore, ...]:
+        """The stores of former members, until their nodes have deleted them."""
+        return self._members.retired
 
     def outcome(self, operation_id: str) -> Outcome | None:
         return next((each for each in self.outcomes if each.operation.id == operation_id), None)
 
-    def folders_on(self, node: NodeId) -> set[tuple[str, str, str]]:
-        """Return the app, the volume name and the id of each folder that a node is known to have."""
-        known = {(each.app, each.name, each.folder) for each in self.leftovers if each.node == node}
+    def folders_on(self, node: NodeId, *, in_store: bool = False) -> set[tuple[str, str, str]]:
+        """Return the app, the volume name and the id of each folder that a node is known to have.
+
+        Args:
+            in_store: Return the folders in the stores of the node's primaries, instead of its plain folders.
+        """
+        leftovers = (each for each in self.leftovers if (each.node, each.is_replicated) == (node, in_store))
+        known = {(each.app, each.name, each.folder) for each in leftovers}
         for record in self._apps.values():
             if record.node == node:
-                known |= {(record.app, volume.name, volume.folder) for volume in record.volumes}
-            if (operation := record.operation) is not None and operation.target == node:
-                known |= {(record.app, name, operation.id) for name in operation.names}
+                volumes = (each for each in record.volumes if each.is_replicated == in_store)
+                known |= {(record.app, volume.name, volume.folder) for volume in volumes}
+            operation = record.operation
+            if operation is not None and operation.target == node and operation.kind is not OperationKind.CONVERT:
+                names = (name for name in operation.names if record.fills_store(name) == in_store)
+                known |= {(record.app, name, operation.id) for name in names}
+        return known
+
+    def stores_on(self, node: NodeId) -> set[tuple[str, str]]:
+        """Return the app and the member id of each store that a node is known to have."""
+        known = {(each.app, each.copy.id) for each in self.retired if each.copy.node == node}
+        for record in self._apps.values():
+            if record.replication is not None and (member := record.replication.member_on(node)) is not None:
+                known.add((record.app, member.id))
+            operation = record.operation
+            if operation is not None and (operation.kind, operation.target) == (OperationKind.CONVERT, node):
+                known.add((record.app, operation.id))
         return known
 
     def forget(self, node: NodeId) -> None:
-        """Forget the leftovers of a member that was removed."""
-        self.leftovers = tuple(each for each in self.leftovers if each.node != node)
+        """Forget the plain leftovers and the retired stores of a node that was removed. The planner removes members."""
+        self.leftovers = tuple(each for each in self.leftovers if each.node != node or each.is_replicated)
+        self._members.forget(node)
 
     def run(self, payload: bytes, context: Context) -> Result:
         if self._facts().founded.feature_level < LEVEL:
@@ -118,6 +162,12 @@ class VolumesState:
                 return self._discard(change)
             case Tidied():
                 return self._tidied(change, context)
+            case ChangeMembers() | ConfirmBarrier() | RestartPrimary() | ForcePrimary() | SetOwners():
+                return self._change_members(change, context)
+            case RequestMove():
+                return self._request_move(change, context)
+            case DiscardStores() | TidiedStores():
+                return self._tidy_stores(change, context)
         return refused("unreadable", "this entry about volumes cannot be read")
 
     def _add(self, change: AddVolume, context: Context) -> Result:
@@ -130,7 +180,11 @@ class VolumesState:
             return conflict(f"cannot create volume {change.name} of {change.app}", "the app's volumes exist already")
         if refusal := _refuse_busy(record) or self._refuse_full(record):
             return refusal
-        self._apps[record.app] = _with_volumes(record, [Volume(change.name, change.folder)])
+        group = record.replication
+        if change.replication and (group is None or group.id != change.replication):
+            return conflict(f"cannot create volume {change.name} of {change.app}", "its store was replaced meanwhile")
+        volume = Volume(change.name, change.folder, is_replicated=bool(change.replication))
+        self._apps[record.app] = _with_volumes(record, [volume])
         return done()
 
     def _refuse_full(self, record: AppVolumes) -> Refused | None:
@@ -149,7 +203,9 @@ class VolumesState:
         mine = (context.proposer, change.repository, change.epoch)
         if record is None or (record.node, record.repository, record.epoch) != mine:
             return conflict(what, "its volumes were moved or replaced meanwhile")
-        operation, names = record.operation, {part.name for part in change.parts}
+        if record.replication is not None and record.replication.is_cut_off:
+            return conflict(what, "its primary is being replaced")
+        operation = record.operation
         if operation is not None and (operation.kind is OperationKind.RECOVER or operation.phase is Phase.FINISHING):
             return conflict(what, f"a {operation.kind.value} is in progress")
         if not all(record.volume(part.name) and re.fullmatch(r"[0-9a-f]{64}", part.restic_id) for part in change.parts):
@@ -157,12 +213,12 @@ class VolumesState:
         if any(part.ownership for part in change.parts) and not self._has_sharing():
             return refused("upgrade-needed", "this mesh cannot record a container's volumes yet")
         if change.operation:
-            following = {Phase.SAVING: Phase.COPYING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
             if operation is None or (operation.id, operation.phase) != (change.operation, change.phase):
                 return conflict(what, "its operation has ended")
-            if following is None or (operation.kind is OperationKind.MOVE and names != set(operation.names)):
-                return usage(what, "it does not complete a step of the move")
-            operation = replace(operation, phase=following, unsaved=change.failure[:TEXT_CHARACTERS_MAX])
+            if (following := _phase_after_snapshot(operation, change)) is None:
+                return usage(what, f"it does not complete a step of the {operation.kind.value}")
+            unsaved = operation.unsaved if operation.kind is OperationKind.CONVERT else change.failure
+            operation = replace(operation, phase=following, unsaved=unsaved[:TEXT_CHARACTERS_MAX])
         number = 0
         if change.parts:
             record, number = _with_snapshot(record, change, context.time_ms - max(change.age_ms, 0))
@@ -197,7 +253,7 @@ class VolumesState:
         if record is None and kind is not OperationKind.IMPORT:
             return missing(f"{change.app} has no volumes")
         record = record or AppVolumes(change.app, operation.target, operation.id)
-        if refusal := _refuse_busy(record) or self._refuse_operation(record, operation):
+        if refusal := _refuse_another(record, kind) or self._refuse_operation(record, operation):
             return refusal
         target = facts.active(operation.target)
         is_new = operation.target != record.node or not record.volumes
@@ -205,18 +261,30 @@ class VolumesState:
             return conflict(f"cannot put the volumes of {record.app} on that node", "it is not an active trusted node")
         if kind in (OperationKind.MOVE, OperationKind.RECOVER):
             operation = replace(operation, names=tuple(volume.name for volume in record.volumes))
-        phase = Phase.SAVING if kind is OperationKind.MOVE else Phase.COPYING
-        self._apps[record.app] = replace(record, operation=replace(operation, phase=phase, started_ms=context.time_ms))
+        operation = replace(operation, phase=_first_phase(operation), started_ms=context.time_ms)
+        record = self._end_move(record, f"a {kind.value} has begun", context.time_ms)
+        self._apps[record.app] = replace(record, operation=operation)
         return done()
 
     def _refuse_operation(self, record: AppVolumes, operation: VolumeOperation) -> Refused | None:
         what = f"cannot {operation.kind.value} the volumes of {record.app}"
-        if any(folder == operation.id for _, _, folder in self.folders_on(operation.target)):
+        folders = self.folders_on(operation.target) | self.folders_on(operation.target, in_store=True)
+        if any(folder == operation.id for _, _, folder in folders) or self._members.is_retired(
+            record.app, operation.id
+        ):
             return conflict(what, "the operation's id was used before")
+        if operation.is_replicated and (operation.kind is not OperationKind.IMPORT or record.replication is None):
+            return usage(what, "only an import can create a volume in a store, which must exist")
         if operation.kind in (OperationKind.MOVE, OperationKind.RECOVER):
-            return usage(what, "they are on that node already") if operation.target == record.node else None
+            # On their own node, replicated volumes become plain folders again.
+            is_pointless = operation.target == record.node and record.replication is None
+            return usage(what, "they are on that node already") if is_pointless else None
         if operation.target != record.node or not 0 < len(set(operation.names)) == len(operation.names):
             return usage(what, "the operation is invalid")
+        if operation.kind is OperationKind.CONVERT:
+            if record.replication is not None:
+                return conflict(what, "the app has a store already")
+            return None if all(map(record.volume, operation.names)) else usage(what, "it names an unknown volume")
         if operation.kind is OperationKind.IMPORT:
             if len(operation.names) != 1 or not operation.upload:
                 return usage(what, "an import needs one volume and an archive")
@@ -234,7 +302,13 @@ class VolumesState:
             return conflict(f"cannot continue an operation on the volumes of {change.app}", "it has ended or moved on")
         if operation.phase not in (Phase.COPYING, Phase.FINISHING):
             return usage("the target has no step in this phase")
-        if operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
+        if operation.kind is OperationKind.CONVERT:
+            self._commit_conversion(record, operation, change.has_owners, context)
+        elif record.replication is not None and record.replication.is_held and operation.kind not in RELOCATIONS:
+            return conflict(
+                f"cannot continue the {operation.kind.value} of {record.app}", "its primary is being replaced"
+            )
+        elif operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
             self._apps[record.app] = replace(record, operation=replace(operation, phase=Phase.STOPPING))
         else:
             self._commit(record, operation, context.time_ms)
@@ -243,8 +317,17 @@ class VolumesState:
     def _commit(self, record: AppVolumes, operation: VolumeOperation, now_ms: int) -> None:
         is_kept = operation.kind is OperationKind.RECOVER or bool(operation.unsaved)
         old = [volume for volume in record.volumes if volume.name in operation.names]
-        self._leave(Leftover(record.app, record.node, each.name, each.folder, is_kept, now_ms) for each in old)
-        new = [replace(record.volume(name) or Volume(name, ""), folder=operation.id) for name in operation.names]
+        if record.replication is not None and operation.kind in RELOCATIONS:
+            self._leave(_left(record, each, is_kept, now_ms) for each in old if not each.is_replicated)
+            record = self._end_replication(record, record.replication, now_ms, keeps_stores=is_kept)
+        else:
+            self._leave(_left(record, each, is_kept, now_ms) for each in old)
+        new = [
+            replace(
+                record.volume(name) or Volume(name, ""), folder=operation.id, is_replicated=record.fills_store(name)
+            )
+            for name in operation.names
+        ]
         if operation.kind is OperationKind.RESTORE:
             new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms, is_imported=False) for volume in new]
         elif operation.kind is OperationKind.IMPORT:
@@ -253,17 +336,110 @@ class VolumesState:
         self._apps[record.app] = _with_volumes(after, new)
         self._ended(Outcome(record.app, operation, "", now_ms))
 
+    def _commit_conversion(
+        self, record: AppVolumes, operation: VolumeOperation, has_owners: bool, context: Context
+    ) -> None:
+        """Switch to the new store. The plain folders share their files with it, so they are discarded at once."""
+        now_ms, old = context.time_ms, [volume for volume in record.volumes if volume.name in operation.names]
+        self._leave(_left(record, each, False, now_ms) for each in old)
+        chain, reason = (Member(operation.id, record.node, context.index),), "the volumes were converted"
+        group = Replication(operation.id, chain, changed_ms=now_ms, reason=reason, has_owners=has_owners)
+        after = replace(record, epoch=record.epoch + 1, operation=None, problem="", replication=group)
+        self._apps[record.app] = _with_volumes(after, (replace(each, is_replicated=True) for each in old))
+        self._ended(Outcome(record.app, operation, "", now_ms))
+
     def _abort(self, change: AbortOperation, context: Context) -> Result:
-        record = self._apps.get(change.app)
-        operation = None if record is None else record.operation
-        if record is None or operation is None or operation.id != change.operation:
+        record, error = self._apps.get(change.app), change.error[:TEXT_CHARACTERS_MAX] or "it failed"
+        if record is not None and record.operation is not None and record.operation.id == change.operation:
+            self._put(self._abandon(record, error, context.time_ms))
+        elif record is not None and (move := _move_of(record)) is not None and move.id == change.operation:
+            self._put(self._end_move(record, error, context.time_ms))
+        else:
             return conflict(f"cannot cancel an operation on the volumes of {change.app}", "it has ended")
-        now_ms = context.time_ms
-        self._leave(
-            Leftover(record.app, operation.target, name, operation.id, False, now_ms) for name in operation.names
+        return done()
+
+    def _abandon(self, record: AppVolumes, error: str, now_ms: int) -> AppVolumes:
+        """End the operation in progress, if there is one, and discard what it has filled."""
+        if (operation := record.operation) is None:
+            return record
+        if operation.kind is OperationKind.CONVERT:
+            self._members.retire(record.app, operation.id, [Retired(operation.id, operation.target, Keep.NO, now_ms)])
+        else:
+            left = Leftover(record.app, operation.target, "", operation.id, False, now_ms)
+            self._leave(replace(left, name=name, is_replicated=record.fills_store(name)) for name in operation.names)
+        self._ended(Outcome(record.app, operation, error, now_ms))
+        return replace(record, operation=None)
+
+    def _change_members(self, entry: MembersEntry, context: Context) -> Result:
+        if (record := self._apps.get(entry.app)) is None:
+            return conflict(f"cannot change the members that replicate {entry.app}", "its volumes were removed")
+        group = self._members.apply(record, entry, context)
+        if isinstance(group, Refused):
+            return group
+        before, record = record.replication, replace(record, replication=group)
+        if isinstance(entry, ForcePrimary) or group.primary.node != record.node:
+            record = self._follow_primary(record, group, context.time_ms)
+        elif before is not None and _has_given_up_move(before, group):
+            record = self._end_move(record, f"the hand-over was given up, because {group.reason}", context.time_ms)
+        self._apps[record.app] = record
+        return done()
+
+    def _follow_primary(self, record: AppVolumes, group: Replication, now_ms: int) -> AppVolumes:
+        """Give the volumes to a new primary. Their new epoch refuses the snapshots and reports of the old one."""
+        node = group.primary.node
+        record = self._abandon(record, f"the primary was replaced, because {group.reason}", now_ms)
+        self.leftovers = tuple(
+            replace(each, node=node) if each.is_replicated and each.app == record.app else each
+            for each in self.leftovers
         )
-        self._put(replace(record, operation=None))
-        self._ended(Outcome(record.app, operation, change.error[:TEXT_CHARACTERS_MAX] or "it failed", now_ms))
+        if group.move is not None and group.move.target == node:
+            record = self._end_move(record, "", now_ms)
+        return replace(record, node=node, epoch=record.epoch + 1, problem="")
+
+    def _request_move(self, change: RequestMove, context: Context) -> Result:
+        record, operation, what = self._apps.get(change.app), change.operation, f"cannot move {change.app}"
+        if record is None or record.epoch != change.epoch:
+            return conflict(f"the volumes of {change.app} were changed meanwhile", "their epoch differs")
+        if operation.kind is not OperationKind.MOVE or not re.fullmatch(ID, operation.id):
+            return usage(what, "the operation is invalid")
+        if record.replication is None or not record.is_fully_replicated:
+            return conflict(what, NOT_ALL)
+        if refusal := _refuse_another(record, operation.kind):
+            return refusal
+        if operation.target == record.node:
+            return usage(what, "its volumes are on that node already")
+        target = self._facts().active(operation.target)
+        if target is None or not target.trusted or target.status is MemberStatus.DRAINING:
+            return conflict(f"cannot put the volumes of {record.app} on that node", "it is not an active trusted node")
+        move = replace(operation, names=tuple(each.name for each in record.volumes), started_ms=context.time_ms)
+        self._apps[record.app] = replace(record, replication=replace(record.replication, move=move))
+        return done()
+
+    def _end_move(self, record: AppVolumes, error: str, now_ms: int) -> AppVolumes:
+        """Record the outcome of the requested move, if there is one. A hand-over that has begun goes on."""
+        group = record.replication
+        if group is None or group.move is None:
+            return record
+        self._ended(Outcome(record.app, group.move, error, now_ms))
+        return replace(record, replication=replace(group, move=None, revision=group.revision + 1))
+
+    def _end_replication(
+        self, record: AppVolumes, group: Replication, now_ms: int, *, keeps_stores: bool
+    ) -> AppVolumes:
+        """Retire an app's stores with the leftovers in them. The primary's stays if one of those awaits a user."""
+        inside = [each for each in self.leftovers if each.is_replicated and each.app == record.app]
+        self.leftovers = tuple(each for each in self.leftovers if each not in inside)
+        keeps_primary = any(each.is_kept for each in inside)
+        self._members.end(record.app, group, now_ms, keeps_all=keeps_stores, keeps_primary=keeps_primary)
+        return replace(self._end_move(record, "the volumes are no longer replicated", now_ms), replication=None)
+
+    def _tidy_stores(self, change: DiscardStores | TidiedStores, context: Context) -> Result:
+        if not re.fullmatch(NAME, change.app):
+            return usage("invalid name of an app")
+        if isinstance(change, DiscardStores):
+            self._members.discard(change)
+        else:
+            self._members.tidy(change, self.stores_on(context.proposer), context)
         return done()
 
     def _remove(self, change: RemoveVolumes, context: Context) -> Result:
@@ -273,12 +449,14 @@ class VolumesState:
         if refusal := _refuse_busy(record):
             return refusal
         old = [volume for volume in record.volumes if volume.name in change.names]
-        self._leave(Leftover(record.app, record.node, each.name, each.folder, False, context.time_ms) for each in old)
+        self._leave(_left(record, each, False, context.time_ms) for each in old)
         snapshots = (
             replace(each, parts=tuple(part for part in each.parts if part.name not in change.names))
             for each in record.snapshots
         )
         volumes = tuple(volume for volume in record.volumes if volume not in old)
+        if record.replication is not None and not any(volume.is_replicated for volume in volumes):
+            record = self._end_replication(record, record.replication, context.time_ms, keeps_stores=False)
         kept = tuple(each for each in snapshots if each.parts)
         self._put(replace(record, epoch=record.epoch + 1, volumes=volumes, snapshots=kept, problem=""))
         return done()
@@ -302,13 +480,22 @@ class VolumesState:
         return done()
 
     def _tidied(self, change: Tidied, context: Context) -> Result:
-        me, known = context.proposer, self.folders_on(context.proposer)
+        me = context.proposer
+        new = [*self._unknown(change.found, me, in_store=False), *self._unknown(change.found, me, in_store=True)]
         self.leftovers = tuple(each for each in self.leftovers if each.node != me or each not in change.deleted)
-        found = {(each.app, each.name, each.folder): each for each in change.found}
-        new = [found[key] for key in sorted(found.keys() - known) if _is_valid(*key)]
         self._leave(replace(each, node=me, is_kept=True, since_ms=context.time_ms) for each in new)
         self.dead_repositories = tuple(each for each in self.dead_repositories if each not in change.repositories)
         return done()
+
+    def _unknown(self, folders: Iterable[Leftover], node: NodeId, *, in_store: bool) -> list[Leftover]:
+        """Select the folders that a node has found but is not known to have. Only a primary can report a store's."""
+        found = {(each.app, each.name, each.folder): each for each in folders if each.is_replicated == in_store}
+        if in_store:
+            led = {app for app, each in self._apps.items() if each.replication is not None and each.node == node}
+            found = {key: each for key, each in found.items() if each.app in led}
+        return [
+            found[key] for key in sorted(found.keys() - self.folders_on(node, in_store=in_store)) if _is_valid(*key)
+        ]
 
     def _put(self, record: AppVolumes) -> None:
         if record.volumes:
@@ -319,7 +506,7 @@ class VolumesState:
 
     def _leave(self, leftovers: Iterable[Leftover]) -> None:
         """Add leftovers. One that the limit pushes out is not lost: its node reports it again, as a kept one."""
-        new = (each for each in leftovers if self._facts().active(each.node) is not None)
+        new = (each for each in leftovers if each.is_replicated or self._facts().active(each.node) is not None)
         self.leftovers = (*self.leftovers, *new)[-LEFTOVERS_MAX:]
 
     def _ended(self, outcome: Outcome) -> None:
@@ -327,7 +514,7 @@ class VolumesState:
 
     def snapshot(self, at: int) -> bytes:
         apps = tuple(self._apps[name] for name in sorted(self._apps))
-        state = VolumesSnapshot(apps, self.leftovers, self.outcomes, self.dead_repositories)
+        state = VolumesSnapshot(apps, self.leftovers, self.outcomes, self.dead_repositories, self.retired)
         return b"" if state == VolumesSnapshot() else VOLUMES.encode_oldest(state)
 
     def check(self, payload: bytes) -> None:
@@ -338,6 +525,7 @@ class VolumesState:
         self._apps.clear()
         self._apps.update({record.app: record for record in state.apps})
         self.leftovers, self.outcomes, self.dead_repositories = state.leftovers, state.outcomes, state.dead_repositories
+        self._members.retired = state.retired
 
 
 def _is_valid(app: str, name: str, folder: str) -> bool:
@@ -345,11 +533,59 @@ def _is_valid(app: str, name: str, folder: str) -> bool:
 
 
 def _refuse_busy(record: AppVolumes) -> Refused | None:
-    if record.operation is None:
+    if record.operation is not None:
+        return _busy(record, record.operation)
+    if record.replication is not None and record.replication.is_held:
+        why = "their primary is being replaced"
+        return refused("volume.busy", f"the volumes of {record.app} are busy", why, "try again in a moment")
+    return None
+
+
+def _refuse_another(record: AppVolumes, kind: OperationKind) -> Refused | None:
+    """Refuse a new operation. A recovery need not wait for a change of the primary, which may never end."""
+    if record.operation is None and kind is OperationKind.RECOVER:
         return None
+    move = _move_of(record)
+    return _refuse_busy(record) if move is None else _busy(record, move)
+
+
+def _busy(record: AppVolumes, operation: VolumeOperation) -> Refused:
     hint = f"wait for it, or run `freecloud volumes cancel {record.app}`"
-    why = f"their {record.operation.kind.value} is in progress"
+    why = f"their {operation.kind.value} is in progress"
     return refused("volume.busy", f"the volumes of {record.app} are busy", why, hint)
+
+
+def _move_of(record: AppVolumes) -> VolumeOperation | None:
+    return None if record.replication is None else record.replication.move
+
+
+def _has_given_up_move(before: Replication, after: Replication) -> bool:
+    """Check whether a step has ended the hand-over to the target of the requested move, without a promotion."""
+    target = None if before.move is None else before.member_on(before.move.target)
+    return target is not None and before.successor == target.id and not after.is_held
+
+
+def _first_phase(operation: VolumeOperation) -> Phase:
+    if operation.kind is OperationKind.CONVERT:
+        return Phase.STOPPING if operation.unsaved else Phase.SAVING
+    return Phase.SAVING if operation.kind is OperationKind.MOVE else Phase.COPYING
+
+
+def _phase_after_snapshot(operation: VolumeOperation, change: RecordSnapshot) -> Phase | None:
+    """Return the operation's next phase, or None if the snapshot does not complete its present one."""
+    saved, needed = {part.name for part in change.parts}, set(operation.names)
+    if operation.kind is OperationKind.CONVERT:
+        if not operation.unsaved and (change.failure or not saved >= needed):
+            return None
+        return {Phase.SAVING: Phase.STOPPING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
+    if operation.kind is OperationKind.MOVE and saved != needed:
+        return None
+    return {Phase.SAVING: Phase.COPYING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
+
+
+def _left(record: AppVolumes, volume: Volume, is_kept: bool, now_ms: int) -> Leftover:
+    left = Leftover(record.app, record.node, volume.name, volume.folder, is_kept, now_ms)
+    return replace(left, is_replicated=volume.is_replicated)
 
 
 def _with_volumes(record: AppVolumes, volumes: Iterable[Volume]) -> AppVolumes:

@@ -11,6 +11,7 @@ from functools import partial
 import trio
 
 from consensus.ledger.features.volume_records import (
+    NAME,
     AbortOperation,
     BeginOperation,
     DiscardLeftovers,
@@ -20,7 +21,6 @@ from consensus.ledger.features.volume_records import (
     VolumeChange,
     for_volumes,
 )
-from consensus.ledger.features.volumes import NAME
 from daemon.api.body import json_of
 from daemon.api.operations import Call
 from daemon.api.services import Services

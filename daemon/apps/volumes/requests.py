@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 
 from consensus.ledger.features.volume_records import (
+    NAME,
     AppVolumes,
     BeginOperation,
     OperationKind,
@@ -15,7 +16,6 @@ from consensus.ledger.features.volume_records import (
     VolumeOperation,
     VolumeSnapshot,
 )
-from consensus.ledger.features.volumes import NAME
 from daemon.apps.volumes.mounts import borrowers_of
 from daemon.apps.volumes.warnings import absence, is_up, specs_of
 from daemon.base.sizes import format_size

@@ -87,6 +87,15 @@ class KeptFolderReport:
 
 
 @dataclass(frozen=True, slots=True)
+class StandbyBuildReport:
+    """A release that this node has prepared, or cannot prepare, because it has a standby of the app's volumes."""
+
+    app: str
+    release: int
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaPressure:
     """An app replica's CPU and memory use, as coarse percentages of its declared resources. Low use is sent as 0."""
 
@@ -153,6 +162,8 @@ class NodeRecord:
     kept_folders: tuple[KeptFolderReport, ...] = added(31, ())
     bundle_bitmap: bytes = added(31, b"")  # all needed bundles that it holds; see `scheduler.bundles.holdings`
     home: str = added(31, "")  # its state directory, for the advice on starting it; empty: unknown
+    why_no_mount: str | None = added(31, None)  # for a replicated volume; empty if it can; None: it has not looked
+    standby_builds: tuple[StandbyBuildReport, ...] = added(31, ())
 
     @property
     def visitor_ports(self) -> list[int]:
@@ -345,8 +356,8 @@ def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
     """Fit a node's metadata record into `budget_bytes` by dropping optional fields.
 
     The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the kept
-    folders, the list of installed interpreters, the bitmap of bundles, the problems reported for alerts, then the
-    replicas' stages.
+    folders, the list of installed interpreters, the bitmap of bundles, the problems reported for alerts, the releases
+    prepared for standbys, then the replicas' stages.
     """
     for detail_length in (120, 0):
         record = replace(
@@ -367,6 +378,8 @@ def _shortened(record: NodeRecord, budget_bytes: int) -> NodeRecord:
         return _shortened(replace(record, bundle_bitmap=b""), budget_bytes)
     if record.conditions:
         return _shortened(replace(record, conditions=record.conditions[:-1]), budget_bytes)
+    if record.standby_builds:
+        return _shortened(replace(record, standby_builds=record.standby_builds[:-1]), budget_bytes)
     if any(report.stage is not ReplicaStage.NONE for report in record.replicas):
         replicas = tuple(replace(report, stage=ReplicaStage.NONE) for report in record.replicas)
         return _shortened(replace(record, replicas=replicas), budget_bytes)

@@ -50,6 +50,7 @@ from scheduler.planning.port_node import fixed_node, needs_fixed_node
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
+from scheduler.planning.volumes import concerns_replication
 from scheduler.shared_databases import check_binding, check_direct, check_removable, check_shared_database
 
 if TYPE_CHECKING:
@@ -450,6 +451,7 @@ class Scheduler:
             lines.append(f"the app is stopped; start it with `freecloud apps start {app}`")
         lines.append(f"replicas: {0 if view.is_stopped(app) else known.replicas} desired, {len(placed)} placed")
         lines += [_replica_line(view, assignment) for assignment in placed]
+        lines += _volume_lines(view, known)
         plan = reconcile(replace(view, wall_ms=self._now_ms(), databases=databases or view.databases))
         lines += [f"next: {reason.text}" for reason in plan.reasons if reason.app == app]
         lines += [f"warning: {debt}" for debt in self.debts(app)]
@@ -664,6 +666,16 @@ def parse_manifest(text: str) -> Manifest:
 
 def _no_app(name: str) -> MissingError:
     return MissingError(f"app {name!r} not found", hint="run `freecloud apps list` to see all apps")
+
+
+def _volume_lines(view: ClusterView, app: App) -> list[str]:
+    manifest = view.manifest_of(app.name, app.current)
+    record = None if manifest is None else view.volumes.get(manifest.volume_app)
+    if record is None or not concerns_replication(view, record):
+        return []
+    from scheduler.planning.replication_texts import explain
+
+    return explain(view, record)
 
 
 def _replica_line(view: ClusterView, assignment: Assignment) -> str:

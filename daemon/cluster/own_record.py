@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -27,9 +28,10 @@ from gossip.record import (
     NodeRecord,
     ReplicaPressure,
     ReplicaReport,
+    StandbyBuildReport,
 )
 from mesh.added_fields import at_level
-from mesh.errors import ExhaustedError
+from mesh.errors import ExhaustedError, FreecloudError
 from mesh.levels import MINIMUM_LEVEL
 from mesh.loop.sleep import Sleep, next_grid_time
 from mesh.names import NodeId
@@ -41,12 +43,14 @@ from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.holdings import encode_bitmap
 from scheduler.bundles.retention import needed_bundles
 from scheduler.manifest.container_spec import ARCHITECTURES
+from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.machine_hosts import ipv4_hosts, ipv6_hosts
 from scheduler.runtimes.sandbox import SandboxLevel
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
+    from consensus.ledger.ledger_state import LedgerState
     from daemon.documents.status import Addresses
     from gossip.service import Gossip
 
@@ -72,6 +76,18 @@ BUNDLE_PREFIX = 16
 IPV4_HOSTS_MAX, IPV6_HOSTS_MAX = 24, 6
 
 
+def needs_mounts(state: LedgerState) -> bool:
+    """Check whether an app's volumes are replicated, or its current release asks for that."""
+    if any(record.replication is not None for record in state.volumes.apps.values()):
+        return True
+    for app in state.apps.values():
+        with suppress(FreecloudError):  # a newer version has deployed it
+            manifest = decode_manifest(state.releases[app.name, app.current].manifest)
+            if any(spec.wants_replication for spec in manifest.volumes):
+                return True
+    return False
+
+
 class OwnRecord:
     """Builds and publishes this node's gossip record."""
 
@@ -90,6 +106,7 @@ class OwnRecord:
         note: Callable[[str, str], None],
         replicas: Callable[[], Sequence[Replica]] = tuple,
         kept_folders: Callable[[], tuple[KeptFolderReport, ...]] = tuple,
+        standby_builds: Callable[[], tuple[StandbyBuildReport, ...]] = tuple,
         why_no_services: str = "",
         why_no_containers: Callable[[], str] | None = None,
     ) -> None:
@@ -111,6 +128,9 @@ class OwnRecord:
         self._check_containers = why_no_containers
         self._why_no_containers = ""
         self._containers_due = 0.0
+        self._standby_builds = standby_builds
+        self._why_no_mount: str | None = None
+        self._mount_due = 0.0
         self._gauge: PressureGauge | None = None
         self._memory: MemoryGauge | None = None
         self._pressures: tuple[ReplicaPressure, ...] = ()
@@ -152,6 +172,7 @@ class OwnRecord:
             await self._find_programs()
             await self._measure_pressure()
             await self._refresh_containers()
+            self._refresh_mount()
             await self.shares.refresh_if_due()
             record = self._build()
             if record != self._last:
@@ -170,6 +191,15 @@ class OwnRecord:
         if self._check_containers is not None and trio.current_time() >= self._containers_due:
             self._containers_due = trio.current_time() + (REFRESH_S / 2 if self._why_no_containers else RECHECK_S)
             self._why_no_containers = self._check_containers()[:WHY_CHARACTERS_MAX]
+
+    def _refresh_mount(self) -> None:
+        """Check whether a replicated volume can be mounted. Opening the device loads FUSE, so it waits for a need."""
+        if trio.current_time() < self._mount_due or not needs_mounts(self._ledger.state):
+            return
+        from scheduler.volumes.filesystem.probe import why_no_mount
+
+        self._why_no_mount = why_no_mount()[:WHY_CHARACTERS_MAX]
+        self._mount_due = trio.current_time() + (REFRESH_S / 2 if self._why_no_mount else RECHECK_S)
 
     async def _measure_pressure(self) -> None:
         if not (replicas := self._replicas()):
@@ -231,6 +261,8 @@ class OwnRecord:
             hosts=self._hosts(),
             kept_folders=self._kept_folders(),
             home=self._home,
+            why_no_mount=self._why_no_mount,
+            standby_builds=self._standby_builds(),
         )
         if self._check_containers is not None:
             machine = os.uname().machine

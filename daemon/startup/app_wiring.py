@@ -537,6 +537,7 @@ class AppServices:
             reports=self._runner.reports,
             replicas=self._runner.replicas,
             kept_folders=self._runner.kept_folders,
+            standby_builds=self._runner.standby_builds,
             why_no_services=sandbox.why_no_services if sandbox else "",
             why_no_containers=lambda: why_no_containers(sandbox) or self._images.trial_failure,
             note=mesh.events.add,

@@ -140,6 +140,7 @@ class ReplicaContext:
     volumes: Callable[[], Volumes] | None = None  # None on an untrusted node
     images: Callable[[], Images] | None = None  # likewise
     current_plan: Callable[[ReplicaPlan], ReplicaPlan] = lambda plan: plan  # its `front_page` and findings change
+    take_prepared: Callable[[ReplicaPlan, ReplicaFolder], Awaitable[None]] | None = None  # a standby's copy of it
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,11 +180,17 @@ async def prepare(
 
         return await prepare_container(plan, around, folder, fetch, on_stage)
     await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, replica_files.user_of(plan))
+
+    async def spare_copy() -> None:
+        await before_copy()
+        if around.take_prepared is not None and not folder.is_of_one_run:
+            await around.take_prepared(plan, folder)
+
     built = Built(plan.app, key="")
     if plan.has_build:
-        built = await around.builder.provide(plan, folder, fetch, on_stage, before_copy)
+        built = await around.builder.provide(plan, folder, fetch, on_stage, spare_copy)
     else:
-        await before_copy()
+        await spare_copy()
         if await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
             on_stage(FETCHING)
             await fetch(folder.unpacking)

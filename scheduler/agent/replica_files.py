@@ -40,6 +40,8 @@ MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory befor
 SECRET_NAME_BYTES_MAX = 200
 RUNS = ".runs"
 """The folder in apps/ for those of one-off runs. The dot keeps it from being taken for a replica's."""
+STANDBY = ".standby"
+"""Likewise, for the releases that `scheduler.agent.standby_builds` prepares."""
 BUILD_RECORD = "build.json"
 MOUNTS_RECORD = "mounts.json"
 SOURCE = "{source}"

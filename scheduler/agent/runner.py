@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from consensus.ledger.records import Assignment
-from gossip.record import KeptFolderReport, ReplicaReport
+from gossip.record import KeptFolderReport, ReplicaReport, StandbyBuildReport
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError
 from mesh.faults import Isolation
@@ -40,7 +40,7 @@ from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import DRAIN_S, LEAVE_S, VOLUME_DRAIN_S, Replica
-from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
+from scheduler.agent.replica_files import STANDBY, ReplicaFolder, RunnerFolders
 from scheduler.agent.switchover import Switchovers
 from scheduler.builds.builder import Builder
 from scheduler.builds.lock_source import LockSource
@@ -54,6 +54,8 @@ from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+    from scheduler.agent.standby_builds import StandbyBuilds
     from scheduler.builds.portable import SavedBuilds
 
 BARRIER_S_MAX = 5.0
@@ -165,6 +167,7 @@ class Runner:
             volumes=volumes,
             images=images,
             current_plan=self._current_plan,
+            take_prepared=self._take_prepared,
         )
         self._init_helpers(reported)
 
@@ -174,6 +177,7 @@ class Runner:
         self._kept = KeptFolders(self._me, self._around, source, ledger, self._newcomers, self._on_change)
         self._checks = data_checks.DataChecks(self._around, self.replicas)
         self._early = EarlyBuilds(self._around, source.plan_for)
+        self._standbys: StandbyBuilds | None = None
         self.switchovers = Switchovers(self._me, self._around, self.replica, lambda: (*reported(), *self.reports()))
 
     def _init_state(self, config: RunnerConfig, source: AssignmentSource) -> None:
@@ -187,6 +191,7 @@ class Runner:
         self._stopping: str | None = None
         self._suspended: set[str] = set()  # apps
         self._started = 0
+        self._had_standbys = False
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Adopt, then follow the assignments until cancelled."""
@@ -225,6 +230,10 @@ class Runner:
     def kept_folders(self) -> tuple[KeptFolderReport, ...]:
         """Return the folders of ended replicas that wait for a successor, for this node's gossip record."""
         return self._kept.reports()
+
+    def standby_builds(self) -> tuple[StandbyBuildReport, ...]:
+        """Return the releases that are prepared for this node's standbys, for its gossip record."""
+        return () if self._standbys is None else self._standbys.reports()
 
     def replica(self, replica_id: str) -> Replica | None:
         """A replica of this node, for whoever shows it or reaches it."""
@@ -302,6 +311,8 @@ class Runner:
         self._stopping = SHUTTING_DOWN
         self._kept.is_paused = True
         self._early.cancel_all()
+        if self._standbys is not None:
+            self._standbys.cancel_all()
         for replica in self._replicas.values():
             replica.retire(self._stopping, leave_s=0.0, drain_s=SHUTDOWN_DRAIN_S)
         if self._runs is not None:
@@ -339,6 +350,21 @@ class Runner:
                 self._refused[assignment.replica_id] = f"internal error: {isolation.failure}"
         if self._ledger is not None and not self._stopping:
             self._early.compare(nursery, self._ledger.state, assigned.values())
+            self._compare_standbys(nursery, self._ledger.state)
+
+    def _compare_standbys(self, nursery: trio.Nursery, state: LedgerState) -> None:
+        """Load the code for standbys only in a mesh that has some, or if an earlier daemon has left their folders."""
+        if self._standbys is None:
+            if not self._had_standbys and all(each.replication is None for each in state.volumes.apps.values()):
+                return
+            from scheduler.agent.standby_builds import StandbyBuilds
+
+            self._standbys = StandbyBuilds(self._me, self._around, self._source.plan_for, self._on_change)
+        self._standbys.compare(nursery, state)
+
+    async def _take_prepared(self, plan: ReplicaPlan, folder: ReplicaFolder) -> None:
+        if self._standbys is not None:
+            await self._standbys.give(plan, folder)
 
     def _retire(self, nursery: trio.Nursery, replica: Replica, drain_s: float) -> None:
         is_awaited = self.switchovers.needs_last_look(replica)
@@ -525,6 +551,7 @@ class Runner:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         if self._around.sandbox.owner_of("") is not None:
             self._folders.apps.chmod(0o711)
+        self._had_standbys = any(self._folders.apps.glob(f"{STANDBY}/*"))
         self._kept.load()
         self._around.kept_ports.load()
         return replica_files.read_records(self._folders)

@@ -19,7 +19,15 @@ import trio
 from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError
 from mesh.faults import Isolation
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, read_built, user_of, write_built
+from scheduler.agent.replica_files import (
+    Built,
+    ReplicaFolder,
+    RunnerFolders,
+    read_built,
+    remove_work,
+    user_of,
+    write_built,
+)
 from scheduler.builds import store
 from scheduler.builds.lock_source import LockSource, refresh_id
 from scheduler.builds.store import AppBuilds
@@ -151,6 +159,17 @@ class Builder:
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             self.recorder.record_soon(plan, fetch)
             return built
+
+    async def provide_ahead(self, plan: ReplicaPlan, folder: ReplicaFolder, fetch: Fetch) -> None:
+        """Give a folder in which nothing has run a copy of the current build. Raises like `provide`."""
+        log = AppBuilds(self._folders, plan.app).standby_log
+        async with self._using(plan.app), self._using(plan.main_app or plan.app):
+            await trio.to_thread.run_sync(remove_tree, log.parent)
+            built, _ = await self._obtain(plan, log, log, fetch, lambda stage: None)
+            if await trio.to_thread.run_sync(read_built, folder.path) != built:
+                await trio.to_thread.run_sync(remove_work, folder)
+                await trio.to_thread.run_sync(write_built, folder.path, built)
+            await trio.to_thread.run_sync(self._copy, plan, built, folder)
 
     async def choose_versions(self, plan: ReplicaPlan, fetch: Fetch) -> None:
         """Build a release for an untrusted node, so that the mesh has its locks. Raises like `provide`."""

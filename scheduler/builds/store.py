@@ -7,6 +7,7 @@
     builds/APP/modules/                 the last Node.js install; see `scheduler.builds.node_cache`
     builds/APP/early/                   the log of a build that no replica has asked for yet
     builds/APP/choice/                  the log of the builds that chose versions for untrusted nodes
+    builds/APP/standby/                 the log of the last build for a standby
     builds/APP/scratch/                 temporary files of the build in progress
     builds/APP/restoring/               saved builds that are being unpacked; see `scheduler.builds.portable`
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
@@ -31,7 +32,7 @@ from pathlib import Path
 
 from mesh.dataclass import dataclass
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, RunnerFolders, read_built
+from scheduler.agent.replica_files import BUILD_RECORD, RUNS, STANDBY, Built, ReplicaFolder, RunnerFolders, read_built
 from scheduler.builds.toolchain import INDEX_CACHE, PROGRAM, SCRATCH, is_installed, load_toolchain
 
 MARK = ".complete"
@@ -97,6 +98,10 @@ class AppBuilds:
     @property
     def choice_log(self) -> Path:
         return self.path / "choice" / "output.log"
+
+    @property
+    def standby_log(self) -> Path:
+        return self.path / "standby" / "output.log"
 
     @property
     def tools(self) -> Path:
@@ -211,7 +216,7 @@ def list_unused(
         busy: Apps whose directories are being written or copied. They are left alone.
         without_caches: Apps whose download caches are listed whatever their size and age.
     """
-    replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(".runs/*")]
+    replicas = [*folders.apps.glob("[!.]*"), *folders.apps.glob(f"{RUNS}/*"), *folders.apps.glob(f"{STANDBY}/*")]
     _mark_used(folders, replicas)
     chosen = [AppBuilds(folders, app) for app in without_caches if app in apps and app not in busy]
     caches = filter(Path.exists, (path for builds in chosen for path in (builds.cache, builds.modules)))

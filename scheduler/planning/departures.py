@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from consensus.ledger.features.volume_records import AppVolumes
 from consensus.ledger.records import Assignment
 from mesh.names import NodeId
 from scheduler.planning.filters import PlacementRequest, draining, heard, out, refusal
@@ -14,7 +15,24 @@ def is_tied(view: ClusterView, replica: Assignment) -> bool:
     """Check whether a replica stays on its node during a shutdown, because of its volumes or its `node` key."""
     app = view.apps.get(replica.app)
     manifest = None if app is None else view.manifest_of(app.name, app.current)
-    return manifest is not None and (manifest.volume_app in view.volumes or manifest.node == view.name_of(replica.node))
+    if manifest is None:
+        return False
+    if manifest.volume_app in view.volumes:
+        return not _is_handed_over(view, view.volumes[manifest.volume_app], replica.node)
+    return manifest.node == view.name_of(replica.node)
+
+
+def _is_handed_over(view: ClusterView, record: AppVolumes, node: NodeId) -> bool:
+    """Check whether a standby has taken over from this node, or can without a new copy."""
+    if record.replication is None:
+        return False
+    if record.node != node:
+        return True
+    from scheduler.planning.standbys import placement_of
+
+    placement = placement_of(view, record)
+    able = placement.holders & placement.runners
+    return placement.may_fail_over and any(each.node in able for each in record.replication.replicas)
 
 
 def movable_replicas(view: ClusterView, node: NodeId) -> list[Assignment]:
@@ -28,6 +46,8 @@ def _can_move(view: ClusterView, landscape: ClusterAllocation, replica: Assignme
     manifest = None if app is None else view.manifest_of(app.name, app.current)
     if app is None or manifest is None or is_tied(view, replica):
         return False
+    if manifest.volume_app in view.volumes:
+        return True
     wish = PlacementRequest(app.name, app.current, view.releases[app.name, app.current].bundle, manifest)
     rooms = (room for room in landscape.rooms() if refusal(room, wish, (out, draining, heard)) is None)
     takers = {room.member.node_id for room in rooms} - {replica.node}

@@ -229,6 +229,9 @@ class _AppPlan:
             self._draft.note(self._app.name, f"wait, because {self._why_not}")
         if not is_wanted or self._is_paused():
             return
+        is_here = any(replica.assignment.node == record.node for replica in self._replicas)
+        if record.replication is not None and not is_here and self._exclusive_waits():
+            return  # a promotion ends the old replica's writes, but it may run until its lease has ended
         for node in volumes.homes_of(record):
             if view.is_gone(node) or volumes.current_on(view, node, self._replicas) is not None:
                 continue

@@ -23,6 +23,7 @@ from consensus.ledger.features.volume_records import (
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.records import Assignment, MemberStatus
 from consensus.ledger.voters import is_stopping
+from gossip.members import MemberState
 from gossip.record import ReplicaStage
 from mesh.names import NodeId
 from mesh.sizes import manifest_size
@@ -158,6 +159,7 @@ class VolumePlanner:
         self._entries: list[Entry] = []
         self._reasons: list[Reason] = []
         self._next_check_s = inf
+        self._is_converting = False
 
     def plan(self) -> Plan:
         view = self._view
@@ -166,16 +168,60 @@ class VolumePlanner:
             if record.operation is not None:
                 if error := self._abort_reason(record, record.operation):
                     self._entries.append(for_volumes(AbortOperation(record.app, record.operation.id, error)))
+            elif record.replication is not None and (record.replication.is_held or record.replication.move):
+                continue  # the planner of its members is changing the primary
+            elif _has_standby(record) and (member.replaced_by or view.is_gone(record.node)):
+                continue  # a recovery from a snapshot would lose writes that the standby has
             elif member.replaced_by:  # `nodes replace` has left these volumes for the new machine
                 self._begin(record, OperationKind.RECOVER)
             elif view.is_gone(record.node):
                 self._fail_over(record)
             elif member.status is MemberStatus.DRAINING and not is_stopping(member):
-                if _has_ending_replica(view, record):
-                    self._note(record, "move the volumes once an earlier replica has ended")
-                else:
-                    self._begin(record, OperationKind.MOVE)
+                self._drain(record)
+            elif member.status is MemberStatus.ACTIVE and concerns_replication(view, record):
+                self._follow_replicate(record)
         return Plan(tuple(self._entries), tuple(self._reasons), self._next_check_s)
+
+    def _drain(self, record: AppVolumes) -> None:
+        if leaves_by_promotion(self._view, record, self._landscape):
+            self._note(record, "hand the volumes over to a standby")
+        elif _has_ending_replica(self._view, record):
+            self._note(record, "move the volumes once an earlier replica has ended")
+        else:
+            self._begin(record, OperationKind.MOVE)
+
+    def _follow_replicate(self, record: AppVolumes) -> None:
+        """Put volumes into a store, or take them out of it, if the manifest asks for that."""
+        from scheduler.planning import conversion
+
+        view = self._view
+        if (kind := conversion.due_kind(view, record)) is None:
+            return
+        what = "replicate the volumes"
+        if kind is OperationKind.MOVE:
+            what = "turn the volumes into plain folders, because `replicate` has changed"
+        if why := conversion.obstacle(view, record):
+            self._note(record, f"cannot {what}: {why}")
+        elif pause_s := conversion.pause_s(view, record):
+            self._note(record, f"{what} in {pause_s:.0f} s; {conversion.last_failure(view, record)}")
+            self._next_check_s = min(self._next_check_s, pause_s)
+        elif awaited := conversion.awaited(view, record):
+            self._note(record, f"{what} after {awaited}")
+        elif self._is_converting:
+            self._note(record, f"{what} after those of another app")
+        elif view.facts(record.node).state is not MemberState.ALIVE or _has_ending_replica(view, record):
+            self._note(record, f"{what} once {view.name_of(record.node)} is ready")
+        elif view.wall_ms:
+            names = conversion.names_to_replicate(view, record) if kind is OperationKind.CONVERT else ()
+            self._propose(record, kind, record.node, names)
+            self._note(record, f"{what}; the app restarts")
+            self._is_converting = True
+
+    def _propose(self, record: AppVolumes, kind: OperationKind, target: NodeId, names: tuple[str, ...] = ()) -> None:
+        seed = f"{record.app} {record.epoch} {self._view.wall_ms}".encode()
+        id_ = hashlib.blake2b(seed, digest_size=8).hexdigest()
+        operation = VolumeOperation(id_, kind, target, names, is_automatic=True)
+        self._entries.append(for_volumes(BeginOperation(record.app, record.epoch, operation)))
 
     def _abort_reason(self, record: AppVolumes, operation: VolumeOperation) -> str:
         view, source = self._view, self._view.name_of(record.node)
@@ -223,15 +269,35 @@ class VolumePlanner:
         if not isinstance(answer, Placed):
             self._note(record, f"no other node can take the volumes: {answer}")
         elif view.wall_ms:
-            id_ = hashlib.blake2b(f"{record.app} {record.epoch} {view.wall_ms}".encode(), digest_size=8).hexdigest()
-            operation = VolumeOperation(id_, kind, answer.node, is_automatic=True)
-            self._entries.append(for_volumes(BeginOperation(record.app, record.epoch, operation)))
+            self._propose(record, kind, answer.node)
             self._note(record, f"{kind.value} the volumes to {view.name_of(answer.node)}")
             for user in sharing.users_of(view, record.app):
                 self._landscape.add(answer.node, user.name, view.apps[user.name].current)
 
     def _note(self, record: AppVolumes, text: str) -> None:
         self._reasons.append(Reason(record.app, text))
+
+
+def _has_standby(record: AppVolumes) -> bool:
+    """Return whether another node has every synced write of all of an app's volumes."""
+    return record.replication is not None and record.is_fully_replicated and bool(record.replication.replicas)
+
+
+def concerns_replication(view: ClusterView, record: AppVolumes) -> bool:
+    """Return whether the volumes are replicated or want to be. Others do not load the code for that."""
+    manifest = sharing.serving_manifest(view, record.app)
+    is_wanted = manifest is not None and any(spec.wants_replication for spec in manifest.volumes)
+    return is_wanted or record.replication is not None
+
+
+def leaves_by_promotion(view: ClusterView, record: AppVolumes, landscape: ClusterAllocation | None = None) -> bool:
+    """Return whether a drain moves the volumes by a hand-over, because another node has or can get a standby."""
+    if record.replication is None:
+        return False
+    from scheduler.planning.standbys import placement_of
+
+    placement = placement_of(view, record, landscape)
+    return placement.may_fail_over and bool((placement.holders & placement.runners) - {record.node})
 
 
 def _has_ending_replica(view: ClusterView, record: AppVolumes) -> bool:

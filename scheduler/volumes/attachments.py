@@ -67,6 +67,7 @@ class Attachments:
         root: The node's directory for volumes.
         waiter: Creates a function that returns after a change of the cluster state or of a replica, or at a time.
         note: Adds an event, given its kind and text.
+        on_first: Called with an app when a run has created its first volumes, before any run uses them.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class Attachments:
         contents: Contents,
         waiter: Callable[[], Callable[[float], Awaitable[None]]],
         note: Callable[[str, str], None],
+        on_first: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._me = me
         self._root = root
@@ -88,6 +90,7 @@ class Attachments:
         self._contents = contents
         self._waiter = waiter
         self._note = note
+        self._on_first = on_first
         self.locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
         """By app. No run starts while another task holds the lock."""
         self.jobs: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
@@ -165,11 +168,14 @@ class Attachments:
             return None
         if self._is_left_to_replica(request):
             return None
+        is_first = self._record(app) is None
         for name in self._new(plan):
             record = self._record(app)
             if record is not None and (record.node != self._me or record.operation is not None):
                 return None
             await self._create(request, name)
+        if is_first and self._on_first is not None:
+            await self._on_first(app)
         record, index = self._record(app), self._ledger.state.applied
         if record is None or self._new(plan) or not may_write(record, self._me):
             return None

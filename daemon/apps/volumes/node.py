@@ -17,6 +17,7 @@ from daemon.apps.packages.programs import Programs
 from daemon.apps.volumes import replica_files
 from daemon.apps.volumes.context import UserIndex, VolumeContext
 from daemon.apps.volumes.driver import AppDriver
+from daemon.apps.volumes.first_conversion import begin_first_conversion
 from daemon.apps.volumes.process_files import ProcessFiles
 from daemon.apps.volumes.repositories import Repositories
 from daemon.cluster.core import NodeCore
@@ -43,8 +44,9 @@ def make_node(core: NodeCore, runner: Runner, files: Files, channel: Channel, im
     tools = VolumeTools(runtime, sandbox, runner.context.allowance, Programs(channel, core.events.add))
     contents = Contents(tools, sandbox, images.host, lambda image: images.provide(image, lambda text: None))
     me, root = core.identity.node_id, core.home.volumes
+    on_first = partial(begin_first_conversion, core)
     attachments = Attachments(
-        me, root, core.ledger, runtime, sandbox, contents, core.change_signal.reader, core.events.add
+        me, root, core.ledger, runtime, sandbox, contents, core.change_signal.reader, core.events.add, on_first
     )
     return VolumeNode(
         VolumeContext(core, runner, attachments, contents, tools, Repositories(files), set(), UserIndex(), Pacing())

@@ -13,6 +13,7 @@ from consensus.ledger.features.volume_records import (
     BeginOperation,
     OperationKind,
     RemoveVolumes,
+    RequestMove,
     VolumeOperation,
     VolumeSnapshot,
 )
@@ -70,20 +71,46 @@ def require_node(view: ClusterView, record: AppVolumes, action: str) -> None:
 
 def require_idle(record: AppVolumes) -> None:
     """Refuse early what the ledger would refuse after an upload or a question."""
-    if record.operation is not None:
+    requested = None if record.replication is None else record.replication.move
+    if (operation := record.operation or requested) is not None:
         raise RefusedError(
             f"the volumes of {record.app} are busy",
-            why=f"their {record.operation.kind.value} is in progress",
+            why=f"their {operation.kind.value} is in progress",
             hint=f"wait for it, or run `freecloud volumes cancel {record.app}`",
             code="volume.busy",
         )
 
 
-def plan_move(view: ClusterView, app: str, node: NodeId | None) -> BeginOperation:
+def plan_move(view: ClusterView, app: str, node: NodeId | None, *, plain: bool = False) -> BeginOperation | RequestMove:
+    """Plan a hand-over if all volumes are replicated, or else a move through snapshots.
+
+    Args:
+        plain: Move through snapshots in any case. The volumes arrive as plain folders.
+    """
     record = record_of(view, app)
     require_idle(record)
     require_node(view, record, "move")
-    return _relocation(view, record, OperationKind.MOVE, node)
+    if plain or not record.is_fully_replicated:
+        return _relocation(view, record, OperationKind.MOVE, node)
+    return _hand_over(view, record, node)
+
+
+def _hand_over(view: ClusterView, record: AppVolumes, node: NodeId | None) -> RequestMove:
+    from scheduler.planning.standbys import choose_successor
+
+    what = f"cannot move the volumes of {record.app}"
+    if node == record.node:
+        raise UsageError(what, why=f"they are on {view.name_of(record.node)} already")
+    landscape = landscape_of(view)
+    answer = choose_successor(view, landscape, record, node)
+    if not isinstance(answer, Placed):
+        hint = "see `freecloud nodes list`"
+        if isinstance(choose_target(view, landscape, record.app, used_bytes(record), node), Placed):
+            hint = "to move them as plain folders, which are not replicated there, add --plain"
+        raise RefusedError(what, why=str(answer), hint=hint, code="volume.no-node")
+    names = tuple(volume.name for volume in record.volumes)
+    operation = VolumeOperation(secrets.token_hex(8), OperationKind.MOVE, answer.node, names)
+    return RequestMove(record.app, record.epoch, operation)
 
 
 def plan_recovery(view: ClusterView, app: str, node: NodeId | None, *, force: bool) -> BeginOperation:

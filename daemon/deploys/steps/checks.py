@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from consensus.ledger.features.volume_records import AppVolumes
 from daemon.apps.projects.processes import listed_apps, main_app_of
 from daemon.apps.volumes import mounts
 from daemon.apps.volumes.mounts import check_sharing
@@ -46,6 +47,10 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
         check_sharing(current_view(services), draft.manifest)
     if draft.manifest.volumes:
         mounts.check_trusted_node(current_view(services), draft.manifest)
+    if (record := _replicated_volumes(services, draft)) is not None:
+        from scheduler.planning.replication_texts import check_release
+
+        check_release(record, draft.manifest)
     if draft.manifest.is_direct:
         from daemon.sql.direct_access import check_deploy
 
@@ -63,6 +68,11 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
 
         await check_bucket(services, services.scheduler, draft.manifest)
     check_shared_data(services.ledger.state, draft.manifest)
+
+
+def _replicated_volumes(services: AppComponents, draft: Draft) -> AppVolumes | None:
+    record = services.ledger.state.volumes.apps.get(draft.manifest.name)
+    return None if record is None or record.replication is None else record
 
 
 def _check_stays_process(services: AppComponents, manifest: Manifest) -> None:
@@ -103,4 +113,8 @@ def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     notices = sharing_notices(services.ledger.state, draft.manifest)
     if {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
         notices += release_notices(current_view(services), draft.manifest)
+    if (record := _replicated_volumes(services, draft)) is not None:
+        from scheduler.planning import replication_texts
+
+        notices += replication_texts.release_notices(record, draft.manifest)
     return notices

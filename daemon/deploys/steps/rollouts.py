@@ -8,6 +8,7 @@ import trio
 
 from consensus.ledger.features.runs import RunRecord
 from consensus.ledger.records import App, Assignment, ReleaseState
+from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
@@ -37,6 +38,7 @@ from scheduler.planning import handover, in_place
 from scheduler.planning.model import is_preparing
 from scheduler.planning.rollout import cannot_start
 from scheduler.planning.scaling import stopped_notice
+from scheduler.planning.volumes import concerns_replication
 from scheduler.runtimes.logs import first_note
 from scheduler.runtimes.messages import STEP_BEGIN, LogLine
 
@@ -222,7 +224,9 @@ class _Rollout:
         if app.current == release and app.state is ReleaseState.STABLE:
             told = app_document(services, app.name)
             kills = [f"{each['id']}: {each['detail']}" for each in told["placed"] if OUT_OF_MEMORY in each["detail"]]
+            replicated, unreplicated = _replication(services, app.name)
             warnings = [
+                *unreplicated,
                 *told["debts"],
                 *kills,
                 *worker_warnings(told),
@@ -242,6 +246,7 @@ class _Rollout:
                 line["service"] = told["service"]
             if "found" in told:
                 line["found"], line["output"] = told["found"], port_notices(told["found"])
+            line["output"] += replicated
             if "published" in told:
                 line["published"] = told["published"]
             try:
@@ -267,6 +272,17 @@ class _Rollout:
             else "there is no earlier release to roll back to"
         )
         return deploy_line(app.name, release, f"{why}; {kept}", "failed", log=log, debts=warnings)
+
+
+def _replication(services: AppComponents, name: str) -> tuple[list[str], list[str]]:
+    """Return the notices and the warnings about the replication of an app's own volumes."""
+    if (record := services.ledger.state.volumes.apps.get(name)) is None:
+        return [], []
+    if not concerns_replication(view := current_view(services), record):
+        return [], []
+    from scheduler.planning.replication_texts import summary
+
+    return summary(view, record)
 
 
 async def survival_if_relevant(services: AppComponents, manifest: Manifest) -> Survival | None:

@@ -1,0 +1,177 @@
+"""Decides when an app's volumes go into a store or leave it, because the manifest's `replicate` asks for that. No I/O.
+
+A store is made once, from plain folders. To change which volumes it has, a move to their own node turns them back into
+plain folders, and a new conversion follows.
+"""
+
+from __future__ import annotations
+
+from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Outcome, Reason, VolumeOperation
+from consensus.ledger.records import MemberStatus, ReleaseState
+from mesh.backoff import delay_s
+from mesh.levels import GATE
+from scheduler.manifest.manifest import VolumeSpec
+from scheduler.planning import filters, sharing, standbys
+from scheduler.planning.model import ClusterView, serving_release
+from scheduler.planning.placement import Unplaced
+
+LEVEL = 31
+
+RETRY_FIRST_S, RETRY_S_MAX = 60.0, 6 * 3600.0
+"""The pause after a failure doubles, because each attempt may restart the app."""
+
+NEVER_USED = "no run has used the volumes"
+
+
+def _specs(view: ClusterView, app: str) -> dict[str, VolumeSpec]:
+    manifest = sharing.serving_manifest(view, app)
+    return {} if manifest is None else {spec.name: spec for spec in manifest.volumes}
+
+
+def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]:
+    """Return the volumes that belong in the store. One stays there until its manifest says `replicate: false`.
+
+    The volumes that the manifest does not name join if all others do, because a plain one would prevent a failover.
+    """
+    specs = _specs(view, record.app)
+    takes_unnamed = record.replication is None and bool(specs) and all(s.wants_replication for s in specs.values())
+    names = []
+    for volume in record.volumes:
+        if (spec := specs.get(volume.name)) is None:
+            belongs = volume.is_replicated or takes_unnamed
+        else:
+            belongs = spec.wants_replication or (volume.is_replicated and spec.replicate is None)
+        if belongs:
+            names.append(volume.name)
+    return tuple(names)
+
+
+def due_kind(view: ClusterView, record: AppVolumes) -> OperationKind | None:
+    """Return the operation that brings the volumes nearer to their manifest, if they differ from it."""
+    stored = tuple(volume.name for volume in record.volumes if volume.is_replicated)
+    if names_to_replicate(view, record) == stored:
+        return None
+    return OperationKind.CONVERT if record.replication is None else OperationKind.MOVE
+
+
+def obstacle(view: ClusterView, record: AppVolumes) -> str:
+    """Say what the owner must change before the due operation can begin; "" if it needs only time."""
+    names = names_to_replicate(view, record)
+    takes_out = any(each.is_replicated and each.name not in names for each in record.volumes)
+    if not takes_out and (why := mesh_obstacle(view, record)):
+        return why
+    return _snapshot_obstacle(view, record)
+
+
+def last_failure(view: ClusterView, record: AppVolumes) -> str:
+    failures = _failures(view, record)
+    return f"the last attempt failed: {failures[0].error}" if failures else ""
+
+
+def mesh_obstacle(view: ClusterView, record: AppVolumes) -> str:
+    """Say why the mesh cannot replicate an app's volumes from their present node; "" if it can."""
+    if not GATE.allows(LEVEL):
+        return "not every trusted node is upgraded yet"
+    rooms = [filters.empty_room(view, member) for _, member in sorted(view.members.items())]
+    rooms = [room for room in rooms if room.member.is_always_on and room.member.status is not MemberStatus.REMOVED]
+    if len(rooms) < 2:
+        return "the mesh has only one always-on node"
+    home = filters.empty_room(view, view.members[record.node])
+    if home.member.is_part_time:
+        return f"{home.member.name} is part-time; run `freecloud volumes move {record.app}`"
+    if why := standbys.mount_refusal(home):
+        return f"{home.member.name} {why}"
+    users = sharing.users_of(view, record.app)
+    others = [room for room in rooms if room.member.node_id != record.node]
+    refusals = tuple((room.member.name, standbys.holder_refusal(room, record, users)) for room in others)
+    return f"no other node can hold a standby: {Unplaced(refusals)}" if all(why for _, why in refusals) else ""
+
+
+def _snapshot_obstacle(view: ClusterView, record: AppVolumes) -> str:
+    """The operation takes snapshots. An owner who has switched them off agrees by taking one after the deploy."""
+    specs, app = _specs(view, record.app), view.apps.get(record.app)
+    if app is None or (release := view.releases.get((app.name, serving_release(app) or app.current))) is None:
+        return ""
+    affected = names_to_replicate(view, record) if record.replication is None else [v.name for v in record.volumes]
+    recent = [
+        each for each in record.snapshots if each.reason is Reason.MANUAL and each.created_ms >= release.created_ms
+    ]
+    for name in affected:
+        if name in specs and not specs[name].snapshot_s and not any(each.part(name) for each in recent):
+            return (
+                f"the volume {name} has `snapshots: off`, and the change needs a snapshot; "
+                f"it begins after `freecloud volumes snapshot {record.app}`"
+            )
+    return ""
+
+
+def _failures(view: ClusterView, record: AppVolumes) -> list[Outcome]:
+    """Return the attempts that have failed since the last change that succeeded, the latest first."""
+    failures = []
+    for outcome in reversed(view.volume_outcomes):
+        if outcome.app != record.app or not is_conversion(record, outcome.operation):
+            continue
+        if not outcome.error:
+            break
+        failures.append(outcome)
+    return failures
+
+
+def is_conversion(record: AppVolumes, operation: VolumeOperation) -> bool:
+    """Check whether an operation puts volumes into a store, or takes them out of it on their own node."""
+    is_in_place = operation.kind is OperationKind.MOVE and operation.target == record.node
+    return operation.kind is OperationKind.CONVERT or is_in_place
+
+
+def pause_s(view: ClusterView, record: AppVolumes) -> float:
+    """Return the time until a failed operation is tried again; 0 if it may be now."""
+    if not (failures := _failures(view, record)):
+        return 0.0
+    waited_s = (view.wall_ms - failures[0].ended_ms) / 1000
+    return 0.0 if waited_s < 0 else max(delay_s(RETRY_FIRST_S, len(failures) - 1, RETRY_S_MAX) - waited_s, 0.0)
+
+
+def awaited(view: ClusterView, record: AppVolumes) -> str:
+    """Name what must end before the due operation begins, because that restarts the app; "" if nothing must."""
+    users = {each.name for each in standbys.known_users(view, record.app)}
+    for name in sorted(users):
+        if view.apps[name].state is ReleaseState.ROLLING and not view.is_stopped(name):
+            return f"the rollout of {name}"
+    for run in view.active_runs():
+        if run.app in users:
+            return f"the run {run.run_id}"
+    for _, other in sorted(view.volumes.items()):
+        if other.operation is not None and is_conversion(other, other.operation):
+            return f"the conversion of the volumes of {other.app}"
+    return ""
+
+
+def first_conversion(view: ClusterView, record: AppVolumes, operation_id: str) -> VolumeOperation | None:
+    """Return the conversion of volumes that a new app's first run has just created, if they can be replicated.
+
+    It needs no snapshot, because they hold only files of the release.
+    """
+    app, specs = view.apps.get(record.app), _specs(view, record.app)
+    if app is None or serving_release(app) or any(spec.is_found for spec in specs.values()):
+        return None
+    earlier = (view.manifest_of(*key) for key in view.releases if key[0] == app.name and key[1] != app.current)
+    if any(each is None or not each.volumes for each in earlier):  # its replica may have left files for the volumes
+        return None
+    if due_kind(view, record) is not OperationKind.CONVERT or mesh_obstacle(view, record):
+        return None
+    names = names_to_replicate(view, record)
+    return VolumeOperation(
+        operation_id, OperationKind.CONVERT, record.node, names, is_automatic=True, unsaved=NEVER_USED
+    )
+
+
+def why_plain(view: ClusterView, record: AppVolumes, name: str) -> str:
+    """Say why a volume that wants replication is a plain folder; "" if its conversion is running or about to."""
+    return why_not_begun(view, record) if name in names_to_replicate(view, record) else ""
+
+
+def why_not_begun(view: ClusterView, record: AppVolumes) -> str:
+    """Say why the due operation has not begun; "" if it has, or needs only time."""
+    if record.operation is not None and is_conversion(record, record.operation):
+        return ""
+    return obstacle(view, record) or last_failure(view, record)

@@ -1,0 +1,114 @@
+"""Says whether an app's volumes are replicated and can fail over, for `apps why` and for deploys. No I/O."""
+
+from __future__ import annotations
+
+from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Replication
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import Manifest
+from scheduler.planning import conversion, sharing, standbys
+from scheduler.planning.model import ClusterView
+from scheduler.planning.placement import ClusterAllocation, Unplaced, landscape_of
+
+
+def summary(view: ClusterView, record: AppVolumes) -> tuple[list[str], list[str]]:
+    """Return the notices and the warnings with which a deploy ends."""
+    notices, warnings = list[str](), list[str]()
+    kind, stored = conversion.due_kind(view, record), _stored_names(record)
+    if kind is not None:
+        why = conversion.why_not_begun(view, record)
+        if why and kind is OperationKind.CONVERT:
+            warnings.append(f"the volumes of {record.app} are not replicated, because {why}")
+        elif why:
+            warnings.append(f"the change of `replicate` has not taken effect, because {why}")
+        elif kind is OperationKind.CONVERT:
+            notices.append(f"the volumes of {record.app} are replicated after a snapshot and one short restart")
+        else:
+            restarts = "two short restarts" if conversion.names_to_replicate(view, record) else "one short restart"
+            notices.append(f"the change of `replicate` takes effect after a snapshot and {restarts}")
+    elif (replication := record.replication) is not None:
+        places = ", ".join(view.name_of(each.node) for each in replication.chain)
+        if replication.replicas:
+            notices.append(f"replicated on {places}: {stored}")
+        elif replication.joiner is None and (why := _why_no_holder(view, landscape_of(view), record)):
+            warnings.append(f"{stored} has no standby: {why}")
+        else:
+            notices.append(f"replicated once the first standby has its copy: {stored}")
+        if why := standbys.failover_obstacle(view, record):
+            warnings.append(f"{record.app} does not fail over by itself, because {why}")
+    return notices, warnings
+
+
+def explain(view: ClusterView, record: AppVolumes) -> list[str]:
+    """Return a line for each member, and for what keeps the app from failing over."""
+    if (replication := record.replication) is None:
+        is_converting = record.operation is not None and record.operation.kind is OperationKind.CONVERT
+        return [f"volumes: being converted for replication on {view.name_of(record.node)}"] if is_converting else []
+    landscape, stored = landscape_of(view), _stored_names(record)
+    lines = [f"volumes: {stored} replicated; {_primary_state(view, record, replication)}"]
+    for member in replication.members[1:]:
+        name, room = view.name_of(member.node), landscape.room(member.node)
+        if member == replication.joiner:
+            lines.append(f"standby on {name}: catching up")
+        elif room is not None and (why := standbys.runner_refusal(view, room, record)):
+            lines.append(f"standby on {name}: could not run the app now, because {name} {why}")
+        elif why := standbys.build_status(view, record, member.node):
+            lines.append(f"standby on {name}: {name} {why}")
+        else:
+            lines.append(f"standby on {name}: ready")
+    if len(replication.members) == 1 and (why := _why_no_holder(view, landscape, record)):
+        lines.append(f"no standby: {why}")
+    if why := standbys.failover_obstacle(view, record):
+        lines.append(f"no automatic failover, because {why}")
+    return lines
+
+
+def _primary_state(view: ClusterView, record: AppVolumes, replication: Replication) -> str:
+    name = view.name_of(record.node)
+    if replication.is_cut_off:
+        return f"a standby is taking over from {name} ({replication.reason})"
+    if successor := next((each for each in replication.replicas if each.id == replication.successor), None):
+        return f"{name} is handing over to {view.name_of(successor.node)} ({replication.reason})"
+    if replication.move is not None:
+        return f"the primary is on {name}, and moves to {view.name_of(replication.move.target)}"
+    if replication.is_alone:
+        return f"the primary on {name} runs alone, so no standby can take over"
+    if not replication.in_sync:
+        return f"the primary on {name} has not confirmed its standbys yet"
+    return f"the primary is on {name}"
+
+
+def _why_no_holder(view: ClusterView, landscape: ClusterAllocation, record: AppVolumes) -> str:
+    users = sharing.users_of(view, record.app)
+    others = [room for room in landscape.rooms() if room.member.trusted and room.member.node_id != record.node]
+    refusals = tuple((room.member.name, standbys.holder_refusal(room, record, users)) for room in others)
+    if not refusals:
+        return "the mesh has no other trusted node"
+    return str(Unplaced(refusals)) if all(why for _, why in refusals) else ""
+
+
+def _stored_names(record: AppVolumes) -> str:
+    return ", ".join(f"{record.app}/{each.name}" for each in record.volumes if each.is_replicated)
+
+
+def check_release(record: AppVolumes, manifest: Manifest) -> None:
+    """Refuse a release that cannot start while its volumes are in a store."""
+    for spec in manifest.volumes:
+        if spec.is_merged and (volume := record.volume(spec.name)) is not None and volume.is_replicated:
+            raise UsageError(
+                f"the volume {record.app}/{spec.name} cannot have `writes`",
+                why="it is replicated, and only a `path` or `file` volume can be",
+                hint="first deploy it as it is with `replicate: false`, and wait until it is a plain folder",
+                code="app.settings",
+            )
+
+
+def release_notices(record: AppVolumes, manifest: Manifest) -> list[str]:
+    """Name the replicated volumes for which a release has dropped the key `replicate`."""
+    return [
+        f"the volume {spec.name} stays replicated; `replicate: false` turns it into a plain folder"
+        for spec in manifest.volumes
+        if spec.replicate is None
+        and not spec.wants_replication
+        and (volume := record.volume(spec.name)) is not None
+        and volume.is_replicated
+    ]

@@ -92,6 +92,8 @@ class Shutdown:
         local: LocalReplicas,
         hand_over_postgres: Callable[[], Awaitable[None]],
         stop_postgres: Callable[[], Awaitable[None]],
+        prepare_volumes: Callable[[bool], Awaitable[None]],
+        stop_volumes: Callable[[], Awaitable[None]],
         leave_front: Callable[[bool], Awaitable[None]] | None,
         note: Callable[[str, str], None],
     ) -> None:
@@ -105,21 +107,30 @@ class Shutdown:
         self._local = local
         self._hand_over_postgres = hand_over_postgres
         self._stop_postgres = stop_postgres
+        self._prepare_volumes = prepare_volumes
+        self._stop_volumes = stop_volumes
         self._leave_front = leave_front
         self._note = note
         self.servers: list[HttpServer] = []
         """The API and S3 servers."""
         self.undo_drain: Callable[[], Awaitable[None]] | None = None
         """Set if the node was drained only for a shutdown of its machine, and so must be missed if it stays away."""
+        self.is_machine_stopping = False
 
     async def run(self, reason: ShutdownReason, *, stops_apps: bool = False) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
+        stops_apps |= reason is not ShutdownReason.TEMPORARY
         if reason is not ShutdownReason.FENCED:
             await self._leave_pair()
-            await self._hand_over_postgres()
-        if stops_apps or reason is not ShutdownReason.TEMPORARY:
+            is_restart = not (stops_apps or self.is_machine_stopping or is_main_process())
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._hand_over_postgres)
+                nursery.start_soon(self._prepare_volumes, is_restart)
+        if stops_apps:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
-            await self._stop_postgres()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._stop_postgres)
+                nursery.start_soon(self._stop_volumes)
         with trio.move_on_after(SHUTDOWN_S):
             if reason is ShutdownReason.PERMANENT:
                 await trio.to_thread.run_sync(self._groups.release)

@@ -13,20 +13,11 @@ from consensus.ledger.leadership import Term, while_leading
 from daemon.base.clock import deadline_in
 from daemon.cluster.takeover_mark import active_mark
 from daemon.postgres.context import PostgresContext
+from daemon.replication.polling import BUSY_POLL_EVERY_S, OTHERS_MAX, Pace, Polls
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
 from scheduler.postgres.planner import Planner
 from scheduler.replication.model import Standing, State, hosts_of
-
-POLL_EVERY_S, BUSY_POLL_EVERY_S = 1.0, 0.25
-HELD_POLL_EVERY_S = 0.04
-"""While the primary is being replaced, every round trip is part of the clients' pause."""
-
-HURRY_S = 5.0
-"""The time after which a replacement that is stuck is polled more slowly."""
-
-OTHERS_MAX = 16
-"""The nodes without a member that are polled while one may be needed."""
 
 EVENTS = {
     Step.PROMOTE: "promoted the PostgreSQL replica on {}",
@@ -60,12 +51,9 @@ class _Leader:
     def __init__(self, context: PostgresContext, term: Term) -> None:
         self._context, self._term = context, term
         self._planner = Planner(lambda: secrets.token_hex(8), context.patience)
-        self._asking: set[NodeId] = set()
-        self._asked_at: dict[NodeId, float] = {}
-        self._unwell: set[NodeId] = set()
-        self._silent: set[NodeId] = set()
+        self._polls = Polls(context.report_of, self._planner.observe)
+        self._pace = Pace(trio.current_time())
         self._problem = ""
-        self._free_at = trio.current_time()  # when the primary was last seen not to be held
 
     async def run(self) -> None:
         context, wait = self._context, self._context.core.change_signal.reader()
@@ -76,12 +64,9 @@ class _Leader:
                     await wait(inf)
                     continue
                 now = trio.current_time()
-                every_s = self._poll_every_s(server, now)
-                for node in self._nodes_to_poll(server) - self._asking:
-                    if now - self._asked_at.get(node, -inf) >= 0.9 * every_s:
-                        self._asking.add(node)
-                        self._asked_at[node] = now
-                        nursery.start_soon(self._poll, node)
+                every_s = self._pace.every_s(server, now, self._polls.silent)
+                for node in self._nodes_to_poll(server):
+                    self._polls.start_if_due(nursery, node, every_s)
                 change = self._planner.plan(server, hosts_of(ledger.state), now, ledger.pair)
                 if change is not None:
                     await self._take(server, change)
@@ -106,26 +91,14 @@ class _Leader:
         mark = active_mark(self._context.core.home, self._context.core.ledger.state)
         return mark is not None and mark.holds(server)
 
-    def _poll_every_s(self, server: Server, now: float) -> float:
-        if not server.is_held:
-            self._free_at = now
-        elif now - self._free_at < HURRY_S:
-            return HELD_POLL_EVERY_S
-        is_copying = server.joiner is not None and server.joiner.node not in self._silent
-        return BUSY_POLL_EVERY_S if server.is_held or is_copying or not server.in_sync else POLL_EVERY_S
-
     def _nodes_to_poll(self, server: Server) -> set[NodeId]:
         hosts = hosts_of(self._context.core.ledger.state)
         members = {member.node for member in server.members if hosts[member.node].standing is not Standing.GONE}
-        if len(server.chain) == CHAIN_MAX and not members & self._unwell:
+        if len(server.chain) == CHAIN_MAX and not any(map(self._is_unwell, members)):
             return members
         others = (node for node, host in hosts.items() if host.standing is Standing.STAYING and host.is_durable)
         return members | set(sorted(set(others) - members)[:OTHERS_MAX])
 
-    async def _poll(self, node: NodeId) -> None:
-        report = await self._context.report_of(node)
-        if report is not None:
-            self._planner.observe(node, report, trio.current_time())
-        (self._unwell.add if report is None or report.state is not State.RUNNING else self._unwell.discard)(node)
-        (self._silent.add if report is None else self._silent.discard)(node)
-        self._asking.discard(node)
+    def _is_unwell(self, node: NodeId) -> bool:
+        report = self._polls.latest.get(node)
+        return node in self._polls.silent or (report is not None and report.state is not State.RUNNING)

@@ -193,12 +193,15 @@ class AppServices:
             local=self._local,
             hand_over_postgres=self._postgres.hand_over,
             stop_postgres=self._postgres.stop,
+            prepare_volumes=self._volumes.prepare_stop,
+            stop_volumes=self._volumes.stop_members,
             leave_front=self._front.leave if self._front else None,
             note=mesh.events.add,
         )
 
     async def move_apps(self, timeout_s: float) -> None:
         """Hand the apps that can move to other nodes, because systemd kills the daemon after this time."""
+        self.shutdown.is_machine_stopping = True
         if self._runs_apps and await system.move_apps(self._api.services, timeout_s):
             self.shutdown.undo_drain = partial(system.end_move, self._api.services)
 

@@ -226,7 +226,7 @@ FEATURES = (
     Feature(
         "volumes",
         volumes.OPERATIONS,
-        tasks={"volumes": lambda s: s.volumes.run},
+        tasks={"volumes": lambda s: s.volumes.run, "replicated volumes": lambda s: s.volumes.run_replication},
         warnings={"volumes": volumes.status_warnings},
         node_hooks=volumes.node_hooks,
         backup="daemon.backup.rules.volumes",

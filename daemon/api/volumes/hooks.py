@@ -160,6 +160,7 @@ def check_stop(services: Services, report: StopReport) -> None:
 NODE_HOOKS = NodeHooks(
     check_stop=check_stop,
     stop_warnings=stop_warnings,
+    hand_over=lambda services, show: services.volumes.drain(show),
     before_stop=snapshot_before_stop,
     drain_progress=drain_progress,
     part_time_progress=part_time_progress,

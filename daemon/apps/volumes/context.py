@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from consensus.ledger.features.volume_records import AppVolumes, VolumeChange, for_volumes
+from consensus.ledger.features.volume_records import AppVolumes, Replication, VolumeChange, for_volumes
 from consensus.ledger.ledger_state import LedgerState
+from consensus.timing import TIMINGS
 from daemon.apps.volumes.repositories import Repositories
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
@@ -60,12 +61,34 @@ class VolumeContext:
     def me(self) -> NodeId:
         return self.core.identity.node_id
 
+    @property
+    def patience(self) -> float:
+        """The factor by which this node's `timing` setting lengthens timeouts."""
+        return TIMINGS[self.core.config.network.timing].raft_factor
+
+    def name_of(self, node: NodeId) -> str:
+        return self.core.ledger.state.members[node].name
+
+    def replications(self) -> dict[str, Replication]:
+        """Return the members of each app that has replicated volumes."""
+        records = self.core.ledger.state.volumes.apps.values()
+        return {each.app: each.replication for each in records if each.replication is not None}
+
+    def replication_with(self, app: str, member_id: str) -> Replication | None:
+        """Return an app's members, if one of them has this id."""
+        if (record := self.record(app)) is None or record.replication is None:
+            return None
+        return record.replication if any(each.id == member_id for each in record.replication.members) else None
+
+    async def read_barrier(self) -> None:
+        await self.core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
+
     def record(self, app: str) -> AppVolumes | None:
         return self.core.ledger.state.volumes.apps.get(app)
 
     async def latest_record(self, app: str) -> AppVolumes | None:
         """Read an app's volumes linearizably."""
-        await self.core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
+        await self.read_barrier()
         return self.record(app)
 
     def specs(self, app: str) -> dict[str, VolumeSpec]:

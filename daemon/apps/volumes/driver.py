@@ -50,6 +50,7 @@ class AppDriver:
             run
             for run in context.attachments.runs.get(app, {}).values()
             if (app in context.attachments.blocked and run.role != "exec")
+            or run.has_lost_mount()
             or ((self._is_closing or applied >= run.index) and not may_write(record, context.me, run.folders))
         ]
 

@@ -1,4 +1,4 @@
-"""The RPC methods that reach the node of an app's volumes."""
+"""The RPC methods that reach the node of an app's volumes, and the nodes of their members."""
 
 from __future__ import annotations
 
@@ -11,12 +11,17 @@ from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.manifest.container_spec import SharedMount
 from scheduler.manifest.manifest import VolumeSpec
+from scheduler.replication.volume_model import NodeReport
 
 PIECE_BYTES = 64 * 1024
 PATHS_MAX, PATH_BYTES_MAX = 200, 1024
 
 MESSAGES = Codec(Limits(total_bytes_max=PIECE_BYTES + 1024, text_bytes_max=64, bytes_max=PIECE_BYTES, items_max=8))
 FILE_MESSAGES = Codec(Limits(total_bytes_max=256 * 1024, text_bytes_max=1024, items_max=2048))
+
+PROBLEM_CHARACTERS_MAX = 400
+STORE_MESSAGES = Codec(Limits(text_bytes_max=4 * PROBLEM_CHARACTERS_MAX))
+STREAM_TUNNEL = "volumes-stream"
 
 
 @MESSAGES.message("volumes.take-snapshot")
@@ -101,6 +106,33 @@ class LayerFiles:
     changed: tuple[str, ...] = ()  # the paths below which one of them has written or deleted a file
     with_data: tuple[str, ...] = ()  # those with more than caches, logs and temporary files
 
+
+@STORE_MESSAGES.message("volumes.get-stores", level=31)
+@dataclass(frozen=True, slots=True)
+class GetStores:
+    """Asks a node for the state of all its members."""
+
+
+@STORE_MESSAGES.message("volumes.stores", level=31)
+@dataclass(frozen=True, slots=True)
+class Stores:
+    report: NodeReport
+
+
+@STORE_MESSAGES.message("volumes.follow", level=31)
+@dataclass(frozen=True, slots=True)
+class Follow:
+    """The header of a tunnel from a follower to its primary."""
+
+    app: str
+    member: str  # that receives the frames
+    primary: str
+    epoch: int
+
+
+GET_STORES = Method(
+    "volumes.get-stores", GetStores, Stores, STORE_MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY
+)
 
 KEEP_LAYER = Method(
     "volumes.keep-layer", KeepLayer, LayerFiles, FILE_MESSAGES, Role.TRUSTED, Priority.BULK, CallType.STREAM

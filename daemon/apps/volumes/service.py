@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 from math import inf
 from pathlib import Path
@@ -15,36 +15,43 @@ from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (
     FIND_FILES,
+    GET_STORES,
     KEEP_LAYER,
     PIECE_BYTES,
     READ_FOLDER,
+    STREAM_TUNNEL,
     TAKE_SNAPSHOT,
     FindFiles,
     FoundFiles,
+    GetStores,
     KeepLayer,
     LayerFiles,
     Piece,
     ReadFolder,
     SnapshotTaken,
+    Stores,
     TakeSnapshot,
 )
 from daemon.apps.volumes.written_data import WrittenData
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from mesh.errors import FailedError, MissingError, ProtocolError
-from mesh.names import NodeId
+from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
 from scheduler.agent.context import RunRole
 from scheduler.agent.kept.model import KeptFolder
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.runner import Runner
 from scheduler.manifest.manifest import VolumeSpec
+from scheduler.replication.volume_model import NodeReport
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.runtime import Launch
 from storage.objects.service import Files
 
 if TYPE_CHECKING:
     from daemon.apps.volumes.node import VolumeNode
+    from daemon.apps.volumes.replication.node import ReplicationNode
 
 EXPORT_S = 24 * 3600.0
 
@@ -61,11 +68,14 @@ class VolumeService:
         self._channel = channel
         self._images = images
         self._loaded: VolumeNode | None = None
+        self._loaded_replication: ReplicationNode | None = None
         self.written = WrittenData(core, runner, lambda: self._node.context.attachments, server)
         server.register(KEEP_LAYER, self._serve_layer)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
         server.register(FIND_FILES, self._serve_files)
+        server.register(GET_STORES, self._serve_stores)
+        server.register_tunnel(STREAM_TUNNEL, Role.TRUSTED, self._serve_stream)
 
     @property
     def _node(self) -> VolumeNode:
@@ -74,6 +84,50 @@ class VolumeService:
 
             self._loaded = make_node(self._core, self._runner, self._files, self._channel, self._images)
         return self._loaded
+
+    @property
+    def _replication(self) -> ReplicationNode:
+        if self._loaded_replication is None:
+            from daemon.apps.volumes.replication.node import ReplicationNode
+
+            self._loaded_replication = ReplicationNode(self._node.context)
+            self._core.change_signal.notify()
+        return self._loaded_replication
+
+    async def run_replication(self) -> None:
+        """Wait until the mesh has a replicated volume or this node a store, and then do its share until cancelled."""
+        core, wait = self._core, self._core.change_signal.reader()
+        if not any(core.home.volumes.glob("*/stores/*")):
+            while self._loaded_replication is None and not self._has_stores():
+                await wait(inf)
+        await self._replication.run()
+
+    def _has_stores(self) -> bool:
+        state = self._core.ledger.state.volumes
+        return bool(state.retired) or any(each.replication is not None for each in state.apps.values())
+
+    async def replication_reports(self) -> dict[NodeId, NodeReport]:
+        """Ask the nodes of all members now, and return the answers that arrived. It needs no quorum."""
+        return await self._replication.watch.read() if self._has_stores() else {}
+
+    def latest_replication_reports(self) -> dict[NodeId, NodeReport]:
+        """Return the answers of a few seconds ago."""
+        return {} if self._loaded_replication is None else self._loaded_replication.watch.latest()
+
+    async def drain(self, show: Callable[[str], Awaitable[None]]) -> None:
+        """Wait for a bounded time until the primaries have left this node, which `down` has drained."""
+        if self._loaded_replication is not None:
+            await self._loaded_replication.drain(show)
+
+    async def prepare_stop(self, is_restart: bool) -> None:
+        """Let this node's primaries outlive a restart of the daemon, or else have other nodes take them over."""
+        if (replication := self._loaded_replication) is not None:
+            await (replication.prepare_restart() if is_restart else replication.hand_over())
+
+    async def stop_members(self) -> None:
+        """End this node's member processes, because it has stopped its apps."""
+        if self._loaded_replication is not None:
+            await self._loaded_replication.stop()
 
     async def run(self) -> None:
         """Look after this node's volumes, and after the data that has none yet, until cancelled."""
@@ -168,6 +222,12 @@ class VolumeService:
 
     async def delete_upload(self, upload_id: str) -> None:
         await self._node.context.repositories.delete_upload(upload_id)
+
+    async def _serve_stores(self, caller: Caller, request: GetStores) -> Stores:
+        return Stores(self._replication.report())
+
+    async def _serve_stream(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        await self._replication.serve_stream(caller.node_id, header, tunnel)
 
     async def _serve_layer(self, caller: Caller, request: KeepLayer) -> AsyncIterator[LayerFiles]:
         yield LayerFiles()

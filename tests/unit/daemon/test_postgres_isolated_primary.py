@@ -8,7 +8,7 @@ import trio
 
 from consensus.raft.messages import configuration_of
 from daemon.postgres.isolation import wait_for_isolation
-from daemon.postgres.leader import POLL_EVERY_S
+from daemon.replication.polling import POLL_EVERY_S
 from mesh.errors import UnavailableError
 from scheduler.postgres.star import PRIMARY_SILENT_S
 

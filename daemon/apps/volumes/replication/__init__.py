@@ -1,0 +1,1 @@
+"""Replicated volumes on a node: its members, their streams, and the leader's loop."""

@@ -1,0 +1,50 @@
+"""Decides what the cluster state asks of a member process, and describes the process to the leader. No I/O."""
+
+from __future__ import annotations
+
+from consensus.ledger.features.volume_records import Replication
+from scheduler.replication.model import UNKNOWN_END, State
+from scheduler.replication.volume_model import StoreReport
+from scheduler.volumes.member.control import PRIMARY, Duty, Status
+
+STALLED_S = 1.0
+"""A standby that leaves a frame unacknowledged for this long is reported."""
+
+HANGS_S = 10.0
+"""A primary whose disk takes this long for one sync has failed."""
+
+
+def duty_of(replication: Replication, member_id: str) -> Duty:
+    """Return a member's duty, without a lease."""
+    if replication.primary.id != member_id:
+        return Duty(replication.epoch, is_cut_off=replication.is_cut_off)
+    return Duty(
+        replication.epoch,
+        standbys=tuple(each.id for each in replication.replicas),
+        joiners=() if replication.joiner is None else (replication.joiner.id,),
+        is_alone=replication.is_alone,
+        is_cut_off=replication.is_cut_off,
+    )
+
+
+def report_of(app: str, status: Status) -> StoreReport:
+    """Describe a process that answers."""
+    is_primary = status.role == PRIMARY
+    is_final = status.is_cut_off and status.is_complete and not is_primary
+    behind = [each.id for each in status.followers if each.synced < status.last[1]]
+    return StoreReport(
+        app,
+        status.member_id,
+        State.RUNNING,
+        status.epoch,
+        is_primary=is_primary,
+        is_streaming=status.is_streaming and status.is_complete,
+        position=status.last[1],
+        end=status.last if is_final else UNKNOWN_END,
+        is_incomplete=not status.is_complete,
+        is_newer=status.is_newer,
+        has_failed=is_primary and status.stalled_s >= HANGS_S,
+        stalled=tuple(behind) if status.waiting_s >= STALLED_S else (),
+        damaged=(status.member_id,) if status.damage else (),
+        problem=status.damage,
+    )

@@ -27,7 +27,7 @@ from consensus.ledger.voters import voter_count
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FreecloudError
-from tests.e2e.leftovers import node_id, remove_groups
+from tests.e2e.leftovers import kill_members, node_id, remove_groups
 
 WAIT_S = 60.0
 """Tenfold what any single step takes: an event under a deadline, never a measurement."""
@@ -180,6 +180,7 @@ class Daemon:
         if pid is not None:
             kill_tree(DemoNode(self.name, self.home), pid)
             wait_until("the daemon is gone", lambda: self.pid is None)  # it may be in the middle of a slow write
+        kill_members(self.home)
         remove_groups(known)
         with suppress(OSError):  # the test may have removed the log
             log = Home(self.home).daemon_log.read_text(errors="replace")
@@ -239,6 +240,8 @@ class Cluster:
         self.nodes: list[Daemon] = []
         self.environment: dict[str, str] = {}
         """Of the commands of nodes that are added from now on, and so of their daemons."""
+        self.prefix: tuple[str, ...] = ()
+        """Runs those commands, for example as another user."""
 
     def start(self, count: int, *flags: str) -> list[Daemon]:
         """Start one mesh of this many nodes and return them when it has settled."""
@@ -249,7 +252,8 @@ class Cluster:
 
     def new_node(self, name: str) -> Daemon:
         """Return a node in this cluster's folder. It is not started, and is not in `nodes`."""
-        return Daemon(name, self.folder / name, environment=dict(self.environment), command=self.command)
+        environment = dict(self.environment)
+        return Daemon(name, self.folder / name, prefix=self.prefix, environment=environment, command=self.command)
 
     def add(self, *flags: str) -> Daemon:
         """One more node: the first makes the mesh, the others join with a token of their own."""

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cli.demo import demo
 from daemon.config.home import Home
+from daemon.local.app_processes import MEMBER, process_words
 from mesh.errors import FreecloudError
 from mesh.security.identity import load_identity
 from scheduler.agent.replica_files import MEMORY_FOLDERS
@@ -32,6 +33,19 @@ def remove_groups(node: str | None) -> None:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
         demo.remove_groups(node)
+
+
+def members_in(folder: Path) -> set[int]:
+    """Return the processes, of any user, that have a store of replicated volumes in this folder."""
+    commands = {int(each.name): process_words(int(each.name), "cmdline") for each in Path("/proc").glob("[0-9]*")}
+    return {pid for pid, words in commands.items() if MEMBER in words and Path(words[-1]).is_relative_to(folder)}
+
+
+def kill_members(folder: Path) -> None:
+    """Kill those processes. A primary outlives its daemon."""
+    for pid in members_in(folder):
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
 
 
 def groups_of(node: str) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import itertools
 import json
 import os
 import threading
@@ -60,11 +61,11 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_fo
 """
 
 
-def deploy(node, folder: Path, name: str, volume: str = "", more: str = ""):
+def deploy(node, folder: Path, name: str, volume: str = "", more: str = "", code: str = SOURCE):
     """Deploy the app. `volume` has further keys of its volume, and `more` further lines of the manifest."""
     source = folder / f"source-{name}"
     source.mkdir(exist_ok=True)
-    (source / "notes.py").write_text(SOURCE)
+    (source / "notes.py").write_text(code)
     keys = ", ".join(filter(None, ("path: data", volume)))
     (source / "app.yaml").write_text(
         f"name: {name}\ncommand: exec python notes.py\nvolumes: {{data: {{{keys}}}}}\n{more}"
@@ -101,14 +102,21 @@ def writers(app: str, folder: Path) -> set[int]:
 
 
 class Writer:
-    """Adds notes through any node that runs, and watches for a second process of the app."""
+    """Adds notes through any node that runs, and watches for a second process of the app.
 
-    def __init__(self, mesh, app: str) -> None:
+    Args:
+        per_node: Each node has a client of its own, so that one which does not answer delays no other.
+    """
+
+    def __init__(self, mesh, app: str, *, per_node: bool = False) -> None:
         self._mesh, self._app = mesh, app
         self.acknowledged: dict[int, float] = {}  # with the time
         self.overlaps: list[set[int]] = []
         self._stop = threading.Event()
-        self._threads = [threading.Thread(target=self._write), threading.Thread(target=self._watch)]
+        self._numbers = itertools.count(time.time_ns() // 1000)
+        groups = [[node] for node in mesh.nodes] if per_node else [mesh.nodes]
+        self._threads = [threading.Thread(target=self._write, args=[nodes]) for nodes in groups]
+        self._threads.append(threading.Thread(target=self._watch))
 
     def __enter__(self):
         for thread in self._threads:
@@ -129,12 +137,11 @@ class Writer:
         assert acknowledged <= set(ask(node, self._app, "/notes"))
         assert not self.overlaps
 
-    def _write(self) -> None:
-        number = time.time_ns() // 1000
+    def _write(self, nodes) -> None:
         while not self._stop.wait(0.02):
-            number += 1
+            number = next(self._numbers)
             with suppress(OSError, http.client.HTTPException):
-                node = self._mesh.nodes[number % len(self._mesh.nodes)]
+                node = nodes[number % len(nodes)]
                 if node.get(self._app, f"/add/{number}", timeout=15)[0] == 200:
                     self.acknowledged[number] = time.monotonic()
 

@@ -1,7 +1,7 @@
 """A replicated volume loses no synced write when its nodes are killed, frozen and cut off.
 
-The mesh suffers a fault in each round, and in some a second one on another node. VOLUME_ROUNDS sets the number of rounds
-and VOLUME_SEED the seed; `-s` without `-n` shows a line for each round.
+The mesh suffers a fault in each round, and in some a second one on another node. VOLUME_ROUNDS sets the number of
+rounds and VOLUME_SEED the seed; `-s` without `-n` shows a line for each round.
 """
 
 from __future__ import annotations

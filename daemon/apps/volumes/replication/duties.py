@@ -27,11 +27,20 @@ def duty_of(replication: Replication, member_id: str) -> Duty:
     )
 
 
-def report_of(app: str, status: Status) -> StoreReport:
-    """Describe a process that answers."""
+def stalled_followers(status: Status, previous: Status) -> tuple[str, ...]:
+    """Return the followers that do not stream, or have acknowledged nothing since a primary's previous status."""
+    before, stalled = {each.id: each.synced for each in previous.followers}, []
+    waited_for = status.last[1] if status.waiting_s >= STALLED_S else previous.last[1]
+    for each in status.followers:
+        if not each.is_streaming or (each.synced == before.get(each.id) and each.synced < waited_for):
+            stalled.append(each.id)
+    return tuple(stalled)
+
+
+def report_of(app: str, status: Status, previous: Status) -> StoreReport:
+    """Describe a process that answers, from its last two statuses."""
     is_primary = status.role == PRIMARY
     is_final = status.is_cut_off and status.is_complete and not is_primary
-    behind = [each.id for each in status.followers if each.synced < status.last[1]]
     return StoreReport(
         app,
         status.member_id,
@@ -44,7 +53,7 @@ def report_of(app: str, status: Status) -> StoreReport:
         is_incomplete=not status.is_complete,
         is_newer=status.is_newer,
         has_failed=is_primary and status.stalled_s >= HANGS_S,
-        stalled=tuple(behind) if status.waiting_s >= STALLED_S else (),
+        stalled=stalled_followers(status, previous),
         damaged=(status.member_id,) if status.damage else (),
         problem=status.damage,
     )

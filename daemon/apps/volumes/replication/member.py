@@ -64,7 +64,7 @@ class MemberDriver:
     def report(self) -> StoreReport:
         running, replication = self.running, self._replication()
         if running is not None and running.is_answering:
-            report = report_of(self._app, running.status)
+            report = report_of(self._app, running.status, running.previous)
             if not (report.problem or report.is_streaming):
                 report = replace(report, problem=running.problem)
         elif self._is_stopped and replication is not None and replication.is_held:

@@ -32,6 +32,7 @@ class RunningMember:
     def __init__(self, context: VolumeContext, app: str, process: MemberProcess, is_current: trio.Event) -> None:
         self._context, self._app, self._is_current = context, app, is_current
         self.process, self.status = process, process.first_status
+        self.previous = self.status
         self._id = self.status.member_id
         self._heard_at = trio.current_time()
         self._changed = ChangeSignal()  # of the status
@@ -68,7 +69,7 @@ class RunningMember:
     def _take(self, status: Status) -> None:
         """Take a status, unless one of a later epoch has already arrived on another connection."""
         if status.epoch >= self.status.epoch:
-            self.status, self._heard_at = status, trio.current_time()
+            self.previous, self.status, self._heard_at = self.status, status, trio.current_time()
             self._changed.notify()
 
     async def _watch(self) -> None:

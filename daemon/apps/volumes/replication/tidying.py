@@ -9,8 +9,7 @@ from math import inf
 import trio
 
 from consensus.ledger.features.replica_sets import Keep
-from consensus.ledger.features.volume_records import RetiredStore, TidiedStores
-from consensus.ledger.features.volumes import ID
+from consensus.ledger.features.volume_records import ID, RetiredStore, TidiedStores
 from daemon.apps.volumes.context import VolumeContext
 from mesh.backoff import Backoff
 from mesh.errors import FailedError, FreecloudError, UnavailableError

@@ -83,7 +83,8 @@ class VolumeNode:
     def _apps_here(self) -> set[str]:
         """Return the apps that have folders or runs here. A driver also stays until its last job has ended."""
         context = self.context
-        known = {app for app, _, _ in context.core.ledger.state.volumes.folders_on(context.me)}
+        state = context.core.ledger.state.volumes
+        known = {app for app, _, _ in state.folders_on(context.me) | state.folders_on(context.me, in_store=True)}
         busy = {app for app, driver in self._drivers.items() if driver.snapshots.lock.locked()}
         return known | busy | {app for app, runs in context.attachments.runs.items() if runs}
 

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.commands.doctor_containers import local_findings, node_findings
 from cli.commands.doctor_visitors import KEEPALIVED_CONFIG, keepalived_findings, loop_findings
+from cli.commands.doctor_volumes import replication_findings
 from cli.options import client_of, common, home_of, is_linux, node_of
 from daemon.base.advice import advice_for_down_node, advice_for_lost_quorum
 from daemon.client import Client
@@ -275,6 +276,7 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
         yield _finding(False, f"nodes run different versions: {', '.join(versions)}", "upgrade the older nodes")
     yield from _sandbox(node)
     yield from node_findings(client)
+    yield from replication_findings(client)
     agrees = quorum["has_quorum"]
     text = "the mesh has a quorum" if agrees else "the mesh has no quorum"
     if not any(each["code"] == "no-quorum" for each in status.get("outages", [])):

@@ -22,14 +22,14 @@ def node_findings(client: Client) -> list[Finding]:
     except FreecloudError as error:
         return [{"ok": False, "text": f"cannot check the container tools: {error.what}", "hint": error.hint}]
     if support["available"]:
-        return [_passed("containers run on this node"), *(_step(step, ok=True) for step in support["steps"])]
+        return [_passed("containers run on this node"), *(step_finding(step, ok=True) for step in support["steps"])]
     if not (apps := support["needed_by"]):
         note = _passed("note: this node runs process apps, but no containers")
-        return [note, *(_step(step, ok=True) for step in support["steps"])]
+        return [note, *(step_finding(step, ok=True) for step in support["steps"])]
     more = f" and {len(apps) - APPS_SHOWN} more" if len(apps) > APPS_SHOWN else ""
     text = f"this node cannot run containers, but is needed for {', '.join(apps[:APPS_SHOWN])}{more}"
     failed: Finding = {"ok": False, "text": text, "hint": "fix the causes below"}
-    return [failed, *(_step(step, ok=False) for step in support["steps"])]
+    return [failed, *(step_finding(step, ok=False) for step in support["steps"])]
 
 
 def local_findings() -> list[Finding]:
@@ -38,14 +38,14 @@ def local_findings() -> list[Finding]:
 
     is_ready, steps = local_steps()
     text = "this machine has what containers need" if is_ready else "note: a node here would run no containers"
-    return [_passed(text), *(_step(step, ok=True) for step in steps)]
+    return [_passed(text), *(step_finding(step, ok=True) for step in steps)]
 
 
 def _passed(text: str) -> Finding:
     return {"ok": True, "text": text, "hint": ""}
 
 
-def _step(step: SetupStep, *, ok: bool) -> Finding:
+def step_finding(step: SetupStep, *, ok: bool) -> Finding:
     finding: Finding = {"ok": ok, "text": f"note: {step['text']}" if ok else step["text"], "hint": ""}
     if step["command"]:
         finding["command"] = step["command"]

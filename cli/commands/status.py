@@ -14,7 +14,17 @@ from daemon.client import too_old
 from mesh.levels import MINIMUM_LEVEL
 
 if TYPE_CHECKING:
-    from daemon.documents.status import Front, NodeCounts, Outage, PartTimeCopy, Quorum, SeenNode, Status, Tolerance
+    from daemon.documents.status import (
+        Front,
+        NodeCounts,
+        Outage,
+        PartTimeCopy,
+        Quorum,
+        SeenNode,
+        Status,
+        Tolerance,
+        VolumeLoss,
+    )
 
 NAMES_MAX = 8
 
@@ -60,6 +70,7 @@ def run(options: argparse.Namespace) -> int:
             "peers": _sees(status["sees"]),
             **({"main node": describe_main_node(status["main_node"])} if "main_node" in status else {}),
             **({"can lose": _tolerance(status["tolerance"])} if "tolerance" in status else {}),
+            **_volume_losses(status),
             **_can_stop(status),
             **({"part-time": "; ".join(map(_copy, status["part_time"]))} if "part_time" in status else {}),
             **version_fields(status),
@@ -124,7 +135,28 @@ def _tolerance(tolerance: Tolerance) -> str:
         parts.append(f"writes need {needs}")
     if files_need := tolerance.get("files_need"):  # a node of 0.3.0 does not send it
         parts.append(f"some files need {', '.join(files_need)}")
+    if volumes_need := tolerance.get("volumes_need"):
+        parts.append(f"some volumes need {', '.join(volumes_need)}")
     return "; ".join(parts)
+
+
+def _volume_losses(status: Status) -> dict[str, str]:
+    losses = status["tolerance"].get("volumes", []) if "tolerance" in status else []
+    return {f"without {each['node']}": _volume_loss(each) for each in losses}
+
+
+def _volume_loss(loss: VolumeLoss) -> str:
+    effects = (
+        (loss["fail_over"], "would fail over"),
+        (loss["need_recovery"], "would wait for a recovery, and keep every synced write"),
+        (loss["lose_writes"], "would stop, and may lose recent writes"),
+    )
+    return "; ".join(f"{_some(apps)} {effect}" for apps, effect in effects if apps)
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more
 
 
 def _can_stop(status: Status) -> dict[str, str]:

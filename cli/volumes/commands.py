@@ -22,13 +22,19 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     _add_transfers(place)
     move = _of_app(place, "move", "move an app and its volumes to another node", operations.move, "notes pi")
     about(move, "to", "node", nargs="?", metavar="NODE", help="the new node (default: one that has room)")
+    move.add_argument(
+        "--plain", action="store_true", help="move replicated volumes by a snapshot, which makes them plain folders"
+    )
     _of_app(place, "cancel", "cancel a move, restore, import or recovery", operations.cancel, "notes")
-    summary = "continue from the last snapshot on another node"
+    summary = "continue on another node, from its store or the last snapshot"
     recover = _of_app(place, "recover", summary, operations.recover, "notes")
     about(recover, "--to", "node", metavar="NODE", help="the new node (default: one that has room)")
     recover.add_argument("--force", action="store_true", help="recover even though the volumes' node is up")
+    recover.add_argument(
+        "--from-snapshot", action="store_true", help="use the last snapshot even if a node has a replicated store"
+    )
     remove = _of_volume(place, "rm", "delete a volume and its snapshots", operations.remove, "notes/data")
-    _add_set_aside(remove, "delete a set-aside folder instead (default: all of them)")
+    _add_set_aside(remove, "delete a set-aside folder or a kept store instead (default: all of them)")
     for each in (recover, remove):
         each.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
@@ -39,7 +45,9 @@ def _add_transfers(place: Any) -> None:
         "-o", "--output", metavar="FILE", help="the archive, or - for stdout (default: APP-NAME-SNAPSHOT.tar)"
     )
     export.add_argument("--snapshot", type=int, metavar="N", help="export this snapshot instead of a new one")
-    _add_set_aside(export, "export a set-aside folder instead; its ID is needed if there are several")
+    _add_set_aside(
+        export, "export from a set-aside folder or a kept store instead; its ID is needed if there are several"
+    )
     export.add_argument("--force", action="store_true", help="replace FILE if it exists")
     summary = "replace a volume's content with a folder or a tar archive"
     load = _of_volume(place, "import", summary, transfers.import_volume, "notes ./data")

@@ -12,7 +12,7 @@ from cli.volumes.names import path_of, whole_app
 from daemon.base.sizes import format_size
 
 if TYPE_CHECKING:
-    from daemon.documents.volumes import SetAsideFolder, Volume, Volumes, VolumeSnapshots
+    from daemon.documents.volumes import SetAsideFolder, Volume, VolumeCopy, Volumes, VolumeSnapshots
 
 
 def list_volumes(options: argparse.Namespace) -> int:
@@ -25,6 +25,11 @@ def list_volumes(options: argparse.Namespace) -> int:
     if folders := answer["set_aside"]:
         output.line("")
         output.table(["set aside", "id", "node", "since", "size", "expires"], [*map(_set_aside_row, folders)])
+    if stores := answer.get("kept_stores"):
+        output.line("")
+        rows = [[each["app"], each["id"], each["node"], each["since"], each["reason"]] for each in stores]
+        output.table(["kept store", "id", "node", "since", "reason"], rows)
+    if folders or stores:
         output.note("see --set-aside of `freecloud volumes export` and `freecloud volumes rm`")
     return 0
 
@@ -52,7 +57,33 @@ def print_volumes(volumes: Sequence[Volume]) -> None:
         headings.insert(-1, "mounted by")
         for row, volume in zip(rows, volumes, strict=True):
             row.insert(-1, ", ".join(volume["mounted_by"]) or "-")
+    if any("replication" in volume for volume in volumes):
+        headings.insert(2, "replicated")
+        for row, volume in zip(rows, volumes, strict=True):
+            row.insert(2, "yes" if "replication" in volume else "no")
     output.table(headings, rows, empty="no volumes; they come from `volumes` in app.yaml")
+    _print_replication(volumes)
+
+
+def _print_replication(volumes: Sequence[Volume]) -> None:
+    apps = {volume["app"]: volume["replication"] for volume in volumes if "replication" in volume}
+    if apps:
+        output.line("")
+        rows = [_copy_row(app, copy) for app, replication in apps.items() for copy in replication["copies"]]
+        output.table(["store", "node", "role", "behind", "round trip", "state"], rows)
+        output.line("")
+    for app, replication in apps.items():
+        output.line(f"{app}: {replication['summary']}; its stores take about {format_size(replication['disk_bytes'])}")
+    for volume in volumes:
+        if why := volume.get("why_not_replicated"):
+            output.line(f"{volume['app']}/{volume['name']} is not replicated: {why}")
+
+
+def _copy_row(app: str, copy: VolumeCopy) -> list[str]:
+    behind = "-" if copy["lag_frames"] is None else output.count(copy["lag_frames"], "frame")
+    round_trip = "-" if copy["round_trip_ms"] is None else f"{copy['round_trip_ms']} ms"
+    problem = f" ({copy['problem']})" if copy["problem"] else ""
+    return [app, copy["node"], copy["role"], behind, round_trip, copy["state"].replace("-", " ") + problem]
 
 
 def list_snapshots(options: argparse.Namespace) -> int:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 SILENCE_S = 120.0
 """The node repeats its last line every 10 seconds."""
 
-NOUNS = {"recover": "recovery"}
+NOUNS = {"recover": "recovery", "convert": "conversion"}
 
 
 def last_line(lines: Iterable[VolumeProgress], app: str, *, is_json: bool = False) -> VolumeProgress:
@@ -84,11 +84,14 @@ def restore(options: argparse.Namespace) -> int:
 
 
 def move(options: argparse.Namespace) -> int:
-    return _run(options, whole_app(options.app), "move", {"node": options.to})
+    body = {"node": options.to, "plain": True} if options.plain else {"node": options.to}
+    return _run(options, whole_app(options.app), "move", body)
 
 
 def recover(options: argparse.Namespace) -> int:
     app, body = whole_app(options.app), {"node": options.to, "force": options.force}
+    if options.from_snapshot:
+        body["from_snapshot"] = True
     if not options.yes:
         plan: VolumeProgress = client_of(options).post(path_of(app, "recover"), body | {"dry_run": True})
         confirmation.require_for_loss("a recovery", plan["warnings"], f"Recover {app} on {plan['node']}?")
@@ -105,6 +108,9 @@ def cancel(options: argparse.Namespace) -> int:
     output.line(f"cancelled the {NOUNS.get(answer['action'], answer['action'])} of {app}; its volumes are unchanged")
     if answer["automatic"]:
         cause = "its node is draining" if answer["action"] == "move" else "the app has `failover`"
+        if answer["action"] == "convert":
+            output.warn("it begins again later, unless the volumes get `replicate: false`")
+            return 0
         output.warn(f"it begins again in a minute, because {cause}")
     return 0
 
@@ -132,4 +138,5 @@ def _removed(answer: VolumesRemoved) -> list[str]:
             for each in answer["volumes"]
         ),
         *(f"the set-aside folder {one['id']} of {app}/{one['name']} on {one['node']}" for one in answer["set_aside"]),
+        *(f"the kept store {each['id']} of {app} on {each['node']}" for each in answer.get("kept_stores", ())),
     ]

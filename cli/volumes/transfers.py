@@ -91,12 +91,16 @@ def _existing(volumes: list[Volume], app: str, name: str | None) -> Volume:
 def _set_aside_folder(client: Client, app: str, name: str | None, wanted: str | bool) -> tuple[str, str]:
     listed: Volumes = client.get("/v1/volumes", app=app)
     kept = [each for each in listed["set_aside"] if name in (None, each["name"]) and wanted in (True, each["id"])]
-    if not kept:
+    choices = [(each["name"], each["id"]) for each in kept]
+    if stores := [each["id"] for each in listed.get("kept_stores", ()) if wanted in (True, each["id"])]:
+        name = name or _existing(listed["volumes"], app, None)["name"]
+        choices += [(name, store) for store in stores]
+    if not choices:
         raise MissingError(f"{app} has no such set-aside folder", hint="see `freecloud volumes list`")
-    if len(kept) > 1:
-        choices = ", ".join(f"`{app}/{each['name']} --set-aside {each['id']}`" for each in kept)
-        raise UsageError(f"{app} has several set-aside folders", hint=f"name one of {choices}")
-    return kept[0]["name"], kept[0]["id"]
+    if len(choices) > 1:
+        listing = ", ".join(f"`{app}/{volume} --set-aside {id_}`" for volume, id_ in choices)
+        raise UsageError(f"{app} has several set-aside folders", hint=f"name one of {listing}")
+    return choices[0]
 
 
 def _target(options: argparse.Namespace, default: str) -> Path:

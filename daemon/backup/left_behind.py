@@ -24,6 +24,8 @@ def left_behind(
     def names(nodes: Iterable[NodeId]) -> str:
         return listed(members[node].name for node in nodes if node in members)
 
+    set_aside = {f"{each.app}/{each.name}" for each in volumes.leftovers if each.is_kept}
+    set_aside.update(each.app for each in volumes.retired if each.copy.is_kept)
     found = {
         "labels": listed(f"{each.name} {key}={value}" for each in trusted for key, value in each.labels),
         "zones": listed({each.zone for each in trusted if each.zone}),
@@ -39,6 +41,6 @@ def left_behind(
         "host_folders": ", ".join(
             sorted({f"{app.node}:{each.source}" for app in current_manifests(state).values() for each in app.folders})
         ),
-        "set_aside": listed({f"{each.app}/{each.name}" for each in volumes.leftovers if each.is_kept}),
+        "set_aside": listed(set_aside),
     }
     return {kind: str(value or "") for kind, value in found.items()}

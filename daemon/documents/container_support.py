@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class SetupStep(TypedDict):
-    """One thing that a machine lacks for containers."""
+    """One thing that a machine lacks for containers or for replicated volumes."""
 
     text: str  # What is missing or wrong
     command: str | None  # Shell command that fixes it on the node's machine; null if there is none

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from daemon.documents.container_support import SetupStep
+
 VolumeState = Literal[
     "in-use",
     "unused",
@@ -19,6 +21,27 @@ VolumeState = Literal[
 VolumeAction = Literal["snapshot", "move", "restore", "import", "recover", "convert"]
 VolumePhase = Literal["saving", "copying", "stopping", "finishing", "starting", "done"]
 SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change"]
+CopyState = Literal["serving", "streaming", "copying", "waiting", "starting", "handing-over", "failed", "unreachable"]
+
+
+class VolumeCopy(TypedDict):
+    """One node's store of an app's replicated volumes."""
+
+    node: str  # Name of the node
+    role: Literal["primary", "standby", "joiner"]  # A joiner is catching up, and cannot take over yet
+    state: CopyState  # `waiting`: a primary lacks a standby for its writes, or another member gets no changes
+    problem: str  # Its last failure; empty if there is none
+    lag_frames: int | None  # Batches of changes that it has yet to sync; null for the primary, or if unknown
+    round_trip_ms: int | None  # Between its node and that of the primary; null for the primary, or if unknown
+
+
+class VolumeReplication(TypedDict):
+    """The stores that hold all replicated volumes of an app."""
+
+    summary: str  # What the app can rely on now, as a sentence
+    can_fail_over: bool  # Whether the app would continue by itself, with every synced write, without its node
+    copies: list[VolumeCopy]  # The primary comes first
+    disk_bytes: int  # Estimated size of all stores together, with their logs but without snapshots
 
 
 class Volume(TypedDict):
@@ -40,6 +63,8 @@ class Volume(TypedDict):
     saved_at: str | None  # A recovery would lose the writes after this time (ISO 8601, UTC)
     saved_age_s: float | None  # Seconds since then
     app_port: NotRequired[int]  # The `$PORT` that its app keeps; absent until a process app has run with it
+    replication: NotRequired[VolumeReplication]  # Absent for a plain folder
+    why_not_replicated: NotRequired[str]  # Only for a plain folder that has `replicate: true`
 
 
 class SetAsideFolder(TypedDict):
@@ -55,8 +80,19 @@ class SetAsideFolder(TypedDict):
     size_bytes: int | None  # Size of a replica's files; null for a volume's folder
 
 
+class KeptStore(TypedDict):
+    """A former store of an app's replicated volumes, which may hold writes that the volumes lack."""
+
+    app: str  # Name of the app
+    id: str  # Identifies it in an export or a deletion, like the id of a set-aside folder
+    node: str  # Name of the node that holds it
+    node_up: bool  # Whether that node is reachable
+    since: str  # When it was set aside
+    reason: str  # Why it is kept
+
+
 class VolumeOperation(TypedDict):
-    """A move, restore, import or recovery of an app's volumes."""
+    """A move, restore, import, conversion or recovery of an app's volumes."""
 
     id: str  # Unique id
     app: str  # Name of the app
@@ -74,6 +110,7 @@ class Volumes(TypedDict):
     volumes: list[Volume]  # Sorted by app and name
     set_aside: list[SetAsideFolder]  # Oldest first
     operations: list[VolumeOperation]  # Those in progress, at most one for each app
+    kept_stores: NotRequired[list[KeptStore]]  # Oldest first; absent if there is none
 
 
 class SnapshotVolume(TypedDict):
@@ -122,6 +159,14 @@ class VolumesRemoved(TypedDict):
     volumes: list[Volume]  # The volumes, as they were before
     snapshots: int  # Number of snapshots that held them
     set_aside: list[SetAsideFolder]  # The set-aside folders
+    kept_stores: NotRequired[list[KeptStore]]  # The kept stores; absent if there is none
+
+
+class ReplicationSupport(TypedDict):
+    """The result of checking that a node can mount replicated volumes. Without that, it can only be a standby."""
+
+    steps: list[SetupStep]  # What its machine lacks; empty if nothing
+    needed_by: list[str]  # Apps with `replicate: true` whose volumes or stores are on this node
 
 
 class ImportRoom(TypedDict):

@@ -616,6 +616,7 @@ class AppServices:
             runner=self._runner,
             shards=self._shards,
             sleep=self._sleep,
+            volumes=self._volumes,
             backup_problem=self._backups.problem,
             is_restoring=lambda: RESTORE_MARKER in core.ledger.state.secrets,
             git_problems=self._git.problems,

@@ -40,6 +40,8 @@ def is_eligible(volumes: Collection[Volume], specs: Mapping[str, VolumeSpec]) ->
     """Return whether these scheduled volumes, which are saved together, get snapshots ahead of their schedule."""
     if not volumes or sum(each.used_bytes for each in volumes) > BYTES_MAX:
         return False
+    if any(each.is_replicated for each in volumes):
+        return False
     if not all(each.saved_ms for each in volumes):  # the first snapshot has its own time
         return False
     return all(specs.get(each.name, UNNAMED).snapshot_s == UNNAMED.snapshot_s for each in volumes)

@@ -500,6 +500,7 @@ def _members(ask: Asker, second: Daemon) -> None:
     ask("GET", "/v1/certificate")
     ask("GET", "/v1/certificate-proofs/00000000")
     ask("GET", "/v1/containers/support")
+    ask("GET", "/v1/replication/support")
     assert ask("GET", "/v1/main-node")["main"] == ask("POST", "/v1/main-node", {"node": "n1"})["preferred"] == "n1"
     ask("POST", "/v1/nodes/n2/labels", {"labels": ["disk=ssd"]})
     ask("POST", "/v1/nodes/n2/reach", {"address": second.addresses["mesh"]})

@@ -89,6 +89,8 @@ MACHINES = (
     "scheduler/planning/scaling.py",
     "scheduler/planning/trust.py",
     "scheduler/planning/volumes.py",
+    "daemon/apps/volumes/stores/choice.py",
+    "daemon/apps/volumes/stores/health.py",
     "scheduler/volumes/pacing.py",
     "scheduler/volumes/steps.py",
     "mesh/transports/ws_framing.py",

@@ -32,6 +32,17 @@ def problems(daemon: Daemon, status: Mapping[str, Any]) -> dict[str, str]:
     for member in daemon.get("/v1/db/postgres")["members"] if status.get("postgres") else ():
         if member["node"] == node["name"] and member["state"] not in WORKING_MEMBER:
             found["postgres"] = f"its PostgreSQL is {member['state']}: {member['problem'] or ''}".removesuffix(": ")
+    return found | _store_problems(daemon, status)
+
+
+def _store_problems(daemon: Daemon, status: Mapping[str, Any]) -> dict[str, str]:
+    if not status.get("tolerance", {}).get("volumes"):
+        return {}
+    found = {}
+    for volume in daemon.get("/v1/volumes")["volumes"]:
+        for copy in volume.get("replication", {}).get("copies", ()):
+            if copy["node"] == status["node"]["name"] and copy["state"] == "failed":
+                found[f"store {volume['app']}"] = f"its store of {volume['app']} has failed: {copy['problem']}"
     return found
 
 

@@ -77,6 +77,7 @@ async def show_app(call: Call) -> AppDocument:
     app["removed_settings"] = removed_settings(call.services.ledger.state, app["name"])
     volumes = call.services.ledger.state.volumes
     has_set_aside = any(each.is_kept and each.app == app["name"] for each in volumes.leftovers)
+    has_set_aside |= any(each.copy.is_kept and each.app == app["name"] for each in volumes.retired)
     if has_set_aside or app["name"] in volumes.apps or call.services.scheduler.manifest_of(app["name"]).volume_app:
         app["volumes"] = volumes_document(call.services, app["name"])["volumes"]
     if FOLLOW + app["name"] in call.services.ledger.state.secrets:

@@ -18,7 +18,7 @@ from daemon.cluster.member_status import live_members, observed
 from daemon.cluster.own_record import INDEX_STEP
 from daemon.cluster.roles import BATTERY, count_absences, suggestion
 from daemon.cluster.stop_report import StopReport
-from daemon.documents.status import PartTimeCopy, Status, Tolerance
+from daemon.documents.status import PartTimeCopy, Status, Tolerance, VolumeLoss
 from daemon.files.part_time import file_lag
 from daemon.files.room import room_view
 from mesh.names import NodeId
@@ -77,13 +77,26 @@ def _tolerance(services: Services, members: Mapping[NodeId, Member], live: set[N
         spare.append(1)
     if only_copies:
         spare.append(0)
-    return {
-        "can_lose": sorted(members[node].name for node in live - needed - only_copies if members[node].trusted),
+    losses, volumes_need = list[VolumeLoss](), set[NodeId]()
+    if services.ledger.state.volumes.apps:
+        from daemon.api.volumes.losses import volume_losses
+
+        losses, volumes_need = volume_losses(services, live)
+    if any(each.replication is not None for each in services.ledger.state.volumes.apps.values()):
+        spare.append(1)
+    dispensable = live - needed - only_copies - volumes_need
+    tolerance: Tolerance = {
+        "can_lose": sorted(members[node].name for node in dispensable if members[node].trusted),
         "can_stop": can_stop,
         "needs": sorted(members[node].name for node in needed),
         "failures": max(0, min(spare)),
         "files_need": sorted(members[node].name for node in only_copies),
     }
+    if losses:
+        tolerance["volumes"] = losses
+    if volumes_need:
+        tolerance["volumes_need"] = sorted(members[node].name for node in volumes_need)
+    return tolerance
 
 
 def _can_stop(services: Services, status: Status) -> bool:

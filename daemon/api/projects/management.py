@@ -50,10 +50,11 @@ async def list_projects(call: Call) -> Projects:
 async def show_project(call: Call) -> Project:
     services, name = call.services, call.path("name")
     members, view = members_of(services.ledger.state, name), current_view(services)
+    healths = services.volumes.healths(view)
     return {
         **_summary(services, name, members),
         "services": [_service(services, manifest) for manifest in members.values()],
-        "volumes": [volume for app in members for volume in volume_documents(view, app)],
+        "volumes": [each for app in members for each in volume_documents(view, app, health=healths.get(app))],
         "without": list(read_record(services, name).without),
     }
 

@@ -147,7 +147,7 @@ async def _plan(services: Services, member: Member, along_with: Iterable[str]) -
             from daemon.api.replacement.postgres import add_postgres
 
             await add_postgres(services, plan)
-        add_volumes(services, plan)
+        await add_volumes(services, plan)
         await copies.add_sources(services, plan)
     if not plan.is_removed:
         await copies.add_files(services, plan)

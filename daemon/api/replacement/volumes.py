@@ -1,10 +1,11 @@
-"""The part of a replacement that continues a lost node's volumes from their last snapshots."""
+"""The part of a replacement that continues a lost node's volumes from their stores or their last snapshots."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
 
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.features.volume_records import (
     AbortOperation,
     AppVolumes,
@@ -17,20 +18,21 @@ from consensus.ledger.features.volume_records import (
 from daemon.api.replacement.plan import Plan, Step, listed
 from daemon.api.services import Services
 from daemon.apps.volumes.requests import plan_recovery
-from daemon.apps.volumes.warnings import current_view, is_up, show_age
+from daemon.apps.volumes.warnings import absence, current_view, is_up, show_age
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.steps.volume_progress import Progress
-from mesh.errors import FailedError, RefusedError
+from mesh.errors import ConflictError, FailedError, RefusedError
 from mesh.names import NodeId
 from scheduler.planning.model import ClusterView
 
 
-def add_volumes(services: Services, plan: Plan) -> None:
+async def add_volumes(services: Services, plan: Plan) -> None:
     view, node = current_view(services), plan.member.node_id
     for app, record in sorted(view.volumes.items()):
         if record.node == node:
-            _add_app(services, plan, view, record)
+            if record.replication is None or not await _add_stores(services, plan, app):
+                _add_app(services, plan, view, record)
         elif record.operation is not None and record.operation.target == node:
             what = f"cancel the {record.operation.kind.value} of the volumes of {app} to {plan.member.name}"
             why = f"{plan.member.name} is being replaced"
@@ -40,6 +42,45 @@ def add_volumes(services: Services, plan: Plan) -> None:
     for app in sorted({each.app for each in kept}):
         names = listed(sorted({f"{app}/{each.name}" for each in kept if each.app == app}))
         plan.lose(f"volumes:{app}", f"the set-aside folders of {names}, which may have writes that no snapshot has")
+    stores = (each for each in services.ledger.state.volumes.retired if each.copy.node == node)
+    for app in sorted({each.app for each in stores if each.copy.keep is Keep.ALWAYS}):
+        plan.lose(f"volumes:{app}", f"the kept store of {app}, which may have writes that its volumes lack")
+    for app, record in sorted(view.volumes.items()):
+        has_store = record.replication is not None and record.replication.member_on(node) is not None
+        if has_store and record.node != node and absence(view, record.node):
+            plan.lose(f"volumes:{app}", f"the store of {app}, while {view.name_of(record.node)} is absent too")
+
+
+async def _add_stores(services: Services, plan: Plan, app: str) -> bool:
+    """Add a forced recovery from another node's store. Return False if the snapshots must serve instead."""
+    from daemon.apps.volumes.stores.recovery import plan_forced_recovery
+
+    _, choice = await plan_forced_recovery(services, app)
+    if choice.member is None:
+        plan.afterwards.append(f"the volumes of {app} continue from their snapshots, because {choice.text}")
+        return False
+    if not choice.is_lossless:
+        plan.lose(f"volumes:{app}:{choice.member.id}", choice.loss(app))
+    effect = ", which loses no synced write" if choice.is_lossless else ""
+    what = f"continue the volumes of {app} from {choice.text}{effect}"
+    plan.before_removal.append(Step(what, partial(_recover_from_store, services, plan, app)))
+    return True
+
+
+async def _recover_from_store(services: Services, plan: Plan, app: str) -> str:
+    from daemon.apps.volumes.stores.recovery import force_primary, plan_forced_recovery
+
+    record = services.ledger.state.volumes.apps.get(app)
+    if record is None or record.node != plan.member.node_id:
+        return ""  # it has failed over meanwhile
+    health, choice = await plan_forced_recovery(services, app)
+    if health.record.node != plan.member.node_id:
+        return ""
+    if choice.member is None or not (choice.is_lossless or f"volumes:{app}:{choice.member.id}" in plan.accept):
+        what, why = f"cannot replace {plan.member.name}", f"the stores of {app} have changed"
+        raise ConflictError(what, why=why, hint="repeat the command to see the new plan", code="member.plan-changed")
+    await force_primary(services, health.record, choice.member)
+    return f"recovered the volumes of {app} from {choice.text}"
 
 
 def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolumes) -> None:

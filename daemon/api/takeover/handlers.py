@@ -14,7 +14,7 @@ from daemon.api.cluster.recovery import SHARDS_S, SURVEY_S, check_mesh_id, recov
 from daemon.api.cluster.takeover import TAKE_OVER, answers, new_mark, node_to_take_over, unfinished_takeover
 from daemon.api.operations import Call
 from daemon.api.services import Services
-from daemon.api.takeover import volumes
+from daemon.api.takeover import stores, volumes
 from daemon.api.takeover.apps import find_obstacles, wait_for_apps
 from daemon.api.takeover.plan import RESUMED, make_plan, plan_id, unfetched, volumes_on
 from daemon.apps.volumes.mounts import running_users
@@ -89,6 +89,7 @@ class _Takeover:
             await services.ledger.read_barrier(deadline=change_deadline(services))
             _, why = await services.shards.finish_recovery(live_members(services), deadline=deadline_in(SHARDS_S))
             line["problems"] += filter(None, [why])
+        await self._recover_stores()
         has_postgres = services.ledger.state.postgres.server is not None and await self._recover_postgres(mark)
         await self._recover_volumes(is_resumed=unfinished is not None)
         await trio.to_thread.run_sync(remove_mark, services.home)
@@ -138,6 +139,11 @@ class _Takeover:
             else:
                 line["completed"].append(await postgres.take_over(services, server, choice))
         return choice.member is not None
+
+    async def _recover_stores(self) -> None:
+        for app in stores.apps_shared_with(self._services, self._lost):
+            async with self._step(f"recover the volumes of {app}"):
+                self._line["completed"] += filter(None, [await stores.take_over(self._services, app, self._lost)])
 
     async def _recover_volumes(self, *, is_resumed: bool) -> None:
         services, line = self._services, self._line

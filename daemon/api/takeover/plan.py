@@ -13,7 +13,7 @@ from daemon.api.cluster.takeover import answers
 from daemon.api.replacement.copies import AUDIT_S
 from daemon.api.replacement.plan import listed
 from daemon.api.services import Services
-from daemon.api.takeover import volumes
+from daemon.api.takeover import stores, volumes
 from daemon.api.takeover.apps import find_obstacles
 from daemon.api.takeover.files import IncompleteFiles, find_incomplete_files
 from daemon.backup.schedule.store import read_record
@@ -56,8 +56,14 @@ async def make_plan(services: Services, lost: Member, *, is_resumed: bool) -> Ta
         from daemon.api.takeover import postgres
 
         data.append((await postgres.choose(services, state.postgres.server)).describe())
-    down = await find_obstacles(services, lost)
+    down, notes = await find_obstacles(services, lost), list[str]()
     for record in volumes_on(services, lost):
+        choice = await stores.choose(services, record)
+        if choice is not None and choice.member is not None:
+            data += stores.describe(services, record, choice)
+            continue
+        if choice is not None:
+            notes.append(f"the volumes of {record.app} cannot continue from a store, because {choice.text}")
         if services.files.indexes.unavailable():
             data += _unchecked_volumes(record)
             continue
@@ -72,7 +78,11 @@ async def make_plan(services: Services, lost: Member, *, is_resumed: bool) -> Ta
         "resumed": is_resumed,
         "data": data,
         "unfetched": unfetched(services),
-        "warnings": [*(f"{app} stays down: {why}" for app, why in down.items()), *_backup_warnings(services, lost)],
+        "warnings": [
+            *(f"{app} stays down: {why}" for app, why in down.items()),
+            *notes,
+            *_backup_warnings(services, lost),
+        ],
     }
 
 

@@ -15,9 +15,12 @@ from consensus.ledger.features.volume_records import (
     AbortOperation,
     BeginOperation,
     DiscardLeftovers,
+    DiscardStores,
     KeepPort,
     Leftover,
     Reason,
+    RequestMove,
+    RetiredStore,
     VolumeChange,
     for_volumes,
 )
@@ -26,7 +29,9 @@ from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.api.volumes.routes import MOVE, RECOVER, RESTORE, ROOM, SNAPSHOT
 from daemon.api.volumes.views import (
+    kept_store_document,
     operation_document,
+    operation_of,
     set_aside_document,
     snapshot_document,
     volume_documents,
@@ -66,7 +71,8 @@ CHECK_EVERY_BYTES = 8 << 20
 
 async def list_volumes(call: Call) -> Volumes:
     app = _given(call, "app")
-    listed = volumes_document(call.services, app)
+    reports = await call.services.volumes.replication_reports()
+    listed = volumes_document(call.services, app, reports)
     if app is not None and app not in call.services.ledger.state.apps and not any(listed.values()):
         raise MissingError(f"no volumes of an app {app!r} found", hint="see `freecloud volumes list`")
     return listed
@@ -109,7 +115,7 @@ async def move_volumes(call: Call) -> Lines[VolumeProgress]:
     for process in process_apps(services.ledger.state, app):
         if services.scheduler.manifest_of(process).uses_main_volumes:
             notices += await keep_written_data(services, process)
-    begin = requests.plan_move(await _latest_view(services), app, node)
+    begin = requests.plan_move(await _latest_view(services), app, node, plain=bool(wanted.get("plain")))
     await _propose(services, begin)
     progress = _progress(services, begin)
     progress.line["warnings"] += [each.removeprefix("warning: ") for each in notices]
@@ -119,8 +125,19 @@ async def move_volumes(call: Call) -> Lines[VolumeProgress]:
 async def recover_volumes(call: Call) -> Lines[VolumeProgress]:
     wanted, services, app = await json_of(call, RECOVER), call.services, call.path("app")
     view = await _latest_view(services)
-    begin = requests.plan_recovery(view, app, _node(services, wanted.get("node")), force=bool(wanted.get("force")))
+    node, force, notes = _node(services, wanted.get("node")), bool(wanted.get("force")), list[str]()
+    if requests.record_of(view, app).replication is not None:
+        from daemon.api.volumes import stores
+
+        if not wanted.get("from_snapshot"):
+            health, choice = await stores.plan_recovery(services, app, node, force=force)
+            if choice.member is not None:
+                return await stores.recover(services, health, choice, is_dry_run=bool(wanted.get("dry_run")))
+            notes.append(f"{app} cannot continue from a store, because {choice.text}")
+        notes.append(f"the stores of {app} are kept, and its volumes continue from their snapshots")
+    begin = requests.plan_recovery(view, app, node, force=force)
     progress, record = _progress(services, begin), view.volumes[app]
+    progress.line["warnings"] += notes
     progress.line["warnings"] += [loss_of(record, volume, view.wall_ms) for volume in record.volumes]
     if wanted.get("dry_run"):
         text = f"would recover the volumes of {app} on {progress.line['node']}"
@@ -228,12 +245,17 @@ async def export_volume(call: Call) -> Content:
         parts = {part.name: part for part in requests.snapshot_of(record, int(number)).parts}
         name = requests.choose_name(app, parts, name, f" in snapshot {number}")
         source = partial(services.volumes.export, record, parts[name])
+    elif stores := _kept_stores(services, app, folder):
+        store, record = stores[0].copy, view.volumes.get(app)
+        name = name or requests.choose_name(app, [each.name for each in record.volumes] if record else [], None)
+        if not re.fullmatch(NAME, name):
+            raise UsageError(f"invalid volume name {name[:80]!r}")
+        _require_up(view, store.node, f"the kept store of {app}")
+        source = partial(services.volumes.export_store, store.node, app, name, store.id)
     else:
         kept = {each.name: each for each in _set_aside(services, app, name, folder)}
         node = kept[name := requests.choose_name(app, kept, name)].node
-        if not is_up(view, node):
-            what, why = f"cannot export the set-aside folder of {app}/{name}", f"{view.name_of(node)} is not reachable"
-            raise UnavailableError(what, why=why, hint="start that node", code="volume.node-down")
+        _require_up(view, node, f"the set-aside folder of {app}/{name}")
         source = partial(services.volumes.export_folder, node, app, name, kept[name].folder)
 
     async def read(give: Give) -> None:
@@ -248,13 +270,19 @@ async def export_volume(call: Call) -> Content:
     return Content(200, {"Content-Disposition": f'attachment; filename="{app}-{name}.tar"'}, TAR, read)
 
 
+def _require_up(view: ClusterView, node: NodeId, what: str) -> None:
+    if not is_up(view, node):
+        why = f"{view.name_of(node)} is not reachable"
+        raise UnavailableError(f"cannot export {what}", why=why, hint="start that node", code="volume.node-down")
+
+
 async def cancel_operation(call: Call) -> VolumeOperation:
     view = await _latest_view(call.services)
     record = requests.record_of(view, call.path("app"))
-    if record.operation is None:
+    if (operation := operation_of(record)) is None:
         raise MissingError(f"no operation on the volumes of {record.app} is in progress")
-    await _propose(call.services, AbortOperation(record.app, record.operation.id, "it was cancelled"))
-    return operation_document(view, record.app, record.operation)
+    await _propose(call.services, AbortOperation(record.app, operation.id, "it was cancelled"))
+    return operation_document(view, record.app, operation)
 
 
 async def remove_volume(call: Call) -> VolumesRemoved:
@@ -269,17 +297,34 @@ async def remove_volume(call: Call) -> VolumesRemoved:
 
 async def remove_set_aside(call: Call) -> VolumesRemoved:
     app, view, is_real = call.path("app"), await _latest_view(call.services), not call.is_set("dry_run")
-    kept = _set_aside(call.services, app, _given(call, "volume"), _given(call, "id"))
-    if is_real:
+    name, id_ = _given(call, "volume"), _given(call, "id")
+    stores = _kept_stores(call.services, app, id_) if name is None else []  # a store holds all volumes of its app
+    kept = _set_aside(call.services, app, name, id_, may_be_empty=bool(stores))
+    if is_real and kept:
         await _propose(call.services, DiscardLeftovers(app, tuple((each.name, each.folder) for each in kept)))
+    if is_real and stores:
+        await _propose(call.services, DiscardStores(app, tuple(each.copy.id for each in stores)))
     folders = [set_aside_document(view, each) for each in kept]
-    return {"app": app, "done": is_real, "volumes": [], "snapshots": 0, "set_aside": folders}
+    removed: VolumesRemoved = {"app": app, "done": is_real, "volumes": [], "snapshots": 0, "set_aside": folders}
+    if stores:
+        removed["kept_stores"] = [kept_store_document(view, each) for each in stores]
+    return removed
 
 
-def _set_aside(services: Services, app: str, name: str | None, folder: str | None) -> list[Leftover]:
+def _kept_stores(services: Services, app: str, id_: str | None) -> list[RetiredStore]:
+    stores = (each for each in services.ledger.state.volumes.retired if each.app == app and each.copy.is_kept)
+    return [each for each in stores if id_ in (None, each.copy.id)]
+
+
+def _set_aside(
+    services: Services, app: str, name: str | None, folder: str | None, *, may_be_empty: bool = False
+) -> list[Leftover]:
     kept = [each for each in services.ledger.state.volumes.leftovers if each.is_kept and each.app == app]
-    if found := [each for each in kept if name in (None, each.name) and folder in (None, each.folder)]:
+    found = [each for each in kept if name in (None, each.name) and folder in (None, each.folder)]
+    if found or may_be_empty:
         return found
+    if folder is not None and _kept_stores(services, app, folder):
+        raise UsageError(f"the store {folder} holds all volumes of {app}", hint=f"name only the app, {app}")
     what = f"{app!r} has no {'such ' * bool(kept)}set-aside folder"
     raise MissingError(what, hint="see `freecloud volumes list`")
 
@@ -293,7 +338,7 @@ def _node(services: Services, name: str | None) -> NodeId | None:
     return None if name is None else find_member(services, name).node_id
 
 
-def _progress(services: Services, begin: BeginOperation) -> Progress:
+def _progress(services: Services, begin: BeginOperation | RequestMove) -> Progress:
     operation = begin.operation
     return Progress(services, begin.app, operation.kind.value, operation.names, operation.target)
 

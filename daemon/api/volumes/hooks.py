@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import trio
 
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.features.volume_records import AppVolumes, Reason
 from consensus.ledger.records import Member
 from daemon.api.services import NodeHooks, Progress, Recovery, Services
@@ -14,6 +17,9 @@ from daemon.deploys.steps.snapshots import take_snapshot
 from daemon.documents.nodes import NodeLeaving
 from mesh.errors import FreecloudError, RefusedError
 from scheduler.planning import part_time
+
+if TYPE_CHECKING:
+    from daemon.apps.volumes.stores.health import Health
 
 EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
 """The timeouts of `down` for the apps' exit and for the snapshots. Its client waits 120 s for each line."""
@@ -26,13 +32,26 @@ def _is_scheduled(services: Services, record: AppVolumes) -> bool:
     return any(specs[each.name].snapshot_s if each.name in specs else each.name in mounted for each in record.volumes)
 
 
+def _has_data(services: Services, member: Member) -> bool:
+    volumes = services.ledger.state.volumes
+    return bool(volumes.folders_on(member.node_id) or volumes.stores_on(member.node_id))
+
+
+def _standbys_on(services: Services, member: Member) -> list[AppVolumes]:
+    """List the volumes of which a member has a store that is not the primary."""
+    records = (record for _, record in sorted(services.ledger.state.volumes.apps.items()))
+    others = (each for each in records if each.node != member.node_id)
+    return [each for each in others if each.replication is not None and each.replication.member_on(member.node_id)]
+
+
 async def drain_progress(services: Services, member: Member, left: NodeLeaving) -> bool:
     """Count the volumes that are on a member or arriving there, and say why some cannot leave."""
-    if not services.ledger.state.volumes.folders_on(member.node_id):
+    if not _has_data(services, member):
         return False
     view = current_view(services)
     records = [record for _, record in sorted(view.volumes.items()) if record.node == member.node_id]
     arriving = [each for each in view.volumes.values() if each.operation and each.operation.target == member.node_id]
+    arriving += _standbys_on(services, member)
     count = sum(len(record.volumes) or 1 for record in {each.app: each for each in records + arriving}.values())
     reasons = {record.app: drain_obstacle(view, record) for record in records}
     if gone := absence(view, member.node_id):
@@ -66,20 +85,24 @@ async def recovery_advice(services: Services, recovery: Recovery) -> str:
     records = sorted(services.ledger.state.volumes.apps.items())
     if not (apps := [app for app, record in records if record.volumes and record.node not in recovery.survivors]):
         return ""
+    has_stores = any(services.ledger.state.volumes.apps[app].replication is not None for app in apps)
+    source = "a standby's store or the last snapshot" if has_stores else "the last snapshot"
     return (
-        f"The volumes of {', '.join(apps)} were on a missing node; continue from the last snapshot with "
+        f"The volumes of {', '.join(apps)} were on a missing node; continue from {source} with "
         f"`freecloud volumes recover {apps[0] if len(apps) == 1 else 'APP'}`"
     )
 
 
 def _set_aside_on(services: Services, member: Member) -> str:
     leftovers = services.ledger.state.volumes.leftovers
-    return ", ".join(sorted({f"{e.app}/{e.name}" for e in leftovers if e.awaits_user and e.node == member.node_id}))
+    names = {f"{e.app}/{e.name}" for e in leftovers if e.awaits_user and e.node == member.node_id}
+    stores = (each for each in services.ledger.state.volumes.retired if each.copy.node == member.node_id)
+    return ", ".join(sorted(names.union(each.app for each in stores if each.copy.keep is Keep.ALWAYS)))
 
 
 async def check_removal(services: Services, member: Member) -> None:
     """Raise RefusedError if a member has volumes or set-aside folders."""
-    if not services.ledger.state.volumes.folders_on(member.node_id):
+    if not _has_data(services, member):
         return
     view, anyway = current_view(services), f"to remove it anyway, add --force {member.node_id}"
     records = sorted(view.volumes.items())
@@ -93,6 +116,14 @@ async def check_removal(services: Services, member: Member) -> None:
             what += f", and set-aside folders of {kept}"
             cure += "; export those folders, or give them up with `freecloud volumes rm APP --set-aside`"
         raise RefusedError(what, hint=f"{cure}; {anyway}", code="member.volumes")
+    for record in _standbys_on(services, member):
+        if not is_up(view, record.node):
+            raise RefusedError(
+                f"{member.name} has a store of the volumes of {record.app}",
+                why=f"their primary on {view.name_of(record.node)} is not reachable, so it may be the last copy",
+                hint=f"start that node, or run `freecloud volumes recover {record.app}`; {anyway}",
+                code="member.volumes",
+            )
     if kept := _set_aside_on(services, member):
         raise RefusedError(
             f"{member.name} has set-aside folders of {kept}",
@@ -139,26 +170,58 @@ async def snapshot_before_stop(services: Services, show: Progress) -> list[str]:
 def stop_warnings(services: Services) -> list[str]:
     """Name the apps that cannot run elsewhere while this node is stopped."""
     view = current_view(services)
+    handed_over = {app for app, health in services.volumes.healths(view).items() if health.can_hand_over}
     return [
         f"{user} stays down until this node is back, because its volumes are here; to avoid that, run "
         f"`freecloud volumes move {each.app}` before `freecloud down` ({worst_loss(each, view.wall_ms)})"
         for each in _own_records(services)
+        if each.app not in handed_over
         for user in running_users(view, each.app)
     ]
 
 
 def check_stop(services: Services, report: StopReport) -> None:
     view = current_view(services)
+    healths = services.volumes.healths(view)
     for app, record in sorted(view.volumes.items()):
+        if (health := healths.get(app)) is not None:
+            _check_members(health, report)
         if record.operation is not None and report.me in (record.node, record.operation.target):
             report.wait("volume", f"the {record.operation.kind.value} of the volumes of {app} has not finished")
         elif record.node == report.me and record.volumes:
+            effect = "is down until this node returns, because its volumes are here"
+            if health is not None and health.can_hand_over:
+                effect = "starts again on a standby of its volumes"
             for user in running_users(view, app):
-                report.cost("volume", f"{user} is down until this node returns, because its volumes are here")
+                report.cost("volume", f"{user} {effect}")
+
+
+def _check_members(health: Health, report: StopReport) -> None:
+    """Wait for members that are on their way, so that one restart after another never leaves a single copy."""
+    app, group = health.record.app, health.group
+    if (own := group.member_on(report.me)) is None:
+        return
+    others = [each for each in group.members if each != own and each.node in report.present]
+    if not health.reports:
+        report.wait("volume", f"the state of the volumes of {app} is not known yet")
+    elif group.is_held or group.move is not None:
+        report.wait("volume", f"the volumes of {app} are changing their primary")
+    elif coming := [each for each in others if health.is_coming(each)]:
+        report.wait("volume", f"for the volumes of {app}, {health.trouble(coming[0])}")
+    elif own in group.replicas and group.primary.node not in report.present:
+        report.needs("volume", f"without this node the volumes of {app} could not be recovered", [group.primary.node])
+    elif own in group.replicas and set(health.streaming) <= {own}:
+        report.cost("volume", f"new writes of {app} have one copy until this node returns")
+
+
+async def probe_stop(services: Services, report: StopReport) -> None:
+    """Renew the members' reports, which `check_stop` reads."""
+    await services.volumes.replication_reports()
 
 
 NODE_HOOKS = NodeHooks(
     check_stop=check_stop,
+    probe_stop=probe_stop,
     stop_warnings=stop_warnings,
     hand_over=lambda services, show: services.volumes.drain(show),
     before_stop=snapshot_before_stop,

@@ -10,6 +10,7 @@ from daemon.api.services import NodeHooks, Services
 from daemon.apps.volumes import warnings
 from daemon.documents.volumes import (
     ImportRoom,
+    ReplicationSupport,
     SnapshotVolume,
     VolumeOperation,
     VolumeProgress,
@@ -22,8 +23,8 @@ from daemon.web.validation import schema
 
 SNAPSHOT = schema((), reason="string")
 RESTORE = schema(("snapshot",), snapshot="integer", volume="string")
-MOVE = schema((), node="string")
-RECOVER = schema((), node="string", force="boolean", dry_run="boolean")
+MOVE = schema((), node="string", plain="boolean")
+RECOVER = schema((), node="string", force="boolean", from_snapshot="boolean", dry_run="boolean")
 
 ROOM = schema(("sizes",), sizes="object")
 
@@ -41,14 +42,16 @@ def _streamed(
 
 def _is_used(services: Services) -> bool:
     volumes = services.ledger.state.volumes
-    return bool(volumes.apps or volumes.leftovers)
+    return bool(volumes.apps or volumes.leftovers or volumes.retired)
 
 
 def status_warnings(services: Services) -> list[str]:
     unkept = services.volumes.written.warnings()
     if not _is_used(services):
         return unkept
-    return [*warnings.status_warnings(services), *unkept]
+    from daemon.api.volumes.losses import replication_warnings
+
+    return [*warnings.status_warnings(services), *replication_warnings(services), *unkept]
 
 
 def node_hooks(services: Services) -> NodeHooks | None:
@@ -69,7 +72,9 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     _streamed("snapshots", "deploy", "Take a snapshot of an app's volumes", "take_snapshot", SNAPSHOT),
     _streamed("restore", "admin", "Restore volumes from a snapshot", "restore_volumes", RESTORE),
     _streamed("move", "admin", "Move an app's volumes to another node", "move_volumes", MOVE),
-    _streamed("recover", "admin", "Continue from the last snapshot on another node", "recover_volumes", RECOVER),
+    _streamed(
+        "recover", "admin", "Continue on another node, from its store or the last snapshot", "recover_volumes", RECOVER
+    ),
     _streamed(
         "import",
         "admin",
@@ -88,6 +93,14 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         _handler("check_imports"),
         ImportRoom,
         ROOM,
+    ),
+    Operation(
+        "GET",
+        "/v1/replication/support",
+        "read",
+        "Check that this node can mount replicated volumes",
+        LazyHandler("daemon.api.volumes.support", "check_replication"),
+        ReplicationSupport,
     ),
     Operation(
         "GET",

@@ -32,6 +32,7 @@ from daemon.apps.volumes.messages import (
     Stores,
     TakeSnapshot,
 )
+from daemon.apps.volumes.stores.messages import INSPECT_STORE, READ_STORE, InspectStore, ReadStore, StoreFacts
 from daemon.apps.volumes.written_data import WrittenData
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
@@ -52,6 +53,9 @@ from storage.objects.service import Files
 if TYPE_CHECKING:
     from daemon.apps.volumes.node import VolumeNode
     from daemon.apps.volumes.replication.node import ReplicationNode
+    from daemon.apps.volumes.stores.health import Health
+    from daemon.apps.volumes.stores.overview import Reports
+    from scheduler.planning.model import ClusterView
 
 EXPORT_S = 24 * 3600.0
 
@@ -71,6 +75,8 @@ class VolumeService:
         self._loaded_replication: ReplicationNode | None = None
         self.written = WrittenData(core, runner, lambda: self._node.context.attachments, server)
         server.register(KEEP_LAYER, self._serve_layer)
+        server.register(INSPECT_STORE, self._serve_inspection)
+        server.register(READ_STORE, self._serve_store)
         server.register(TAKE_SNAPSHOT, self._serve_snapshot)
         server.register(READ_FOLDER, self._serve_folder)
         server.register(FIND_FILES, self._serve_files)
@@ -216,6 +222,21 @@ class VolumeService:
         async with self._core.peers.stream(node, READ_FOLDER, request, deadline=deadline_in(EXPORT_S)) as pieces:
             yield _Contents(pieces)
 
+    @asynccontextmanager
+    async def export_store(self, node: NodeId, app: str, name: str, member: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a tar archive of one volume in a store that a node keeps."""
+        request = ReadStore(app, name, member)
+        async with self._core.peers.stream(node, READ_STORE, request, deadline=deadline_in(EXPORT_S)) as pieces:
+            yield _Contents(pieces)
+
+    def healths(self, view: ClusterView, reports: Reports | None = None) -> dict[str, Health]:
+        """Judge each app with replicated volumes, by these reports or else by the latest ones."""
+        if all(record.replication is None for record in view.volumes.values()):
+            return {}
+        from daemon.apps.volumes.stores.overview import healths_of
+
+        return healths_of(self._core, view, self.latest_replication_reports() if reports is None else reports)
+
     async def put_upload(self, chunks: AsyncIterable[bytes], *, for_containers: bool = False) -> str:
         """Store an archive for an import, and return its id. The leader deletes it when the import has ended."""
         return await self._node.context.repositories.put_upload(chunks, for_containers=for_containers)
@@ -257,6 +278,16 @@ class VolumeService:
         except OSError as error:
             raise FailedError(f"cannot read the volumes of {request.app}: {error}") from error
         yield FoundFiles(tuple(path for path in request.paths if path in stored))
+
+    async def _serve_inspection(self, caller: Caller, request: InspectStore) -> AsyncIterator[StoreFacts]:
+        from daemon.apps.volumes.stores.reading import inspect_store
+
+        yield await inspect_store(self._node.context, request)
+
+    def _serve_store(self, caller: Caller, request: ReadStore) -> AsyncIterator[Piece]:
+        from daemon.apps.volumes.stores.reading import read_store
+
+        return read_store(self._node.context, request)
 
     async def _serve_folder(self, caller: Caller, request: ReadFolder) -> AsyncIterator[Piece]:
         async with self._node.pack(request.app, request.name, request.folder) as archive:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from enum import Enum
 
 import trio
 
@@ -24,12 +25,21 @@ from scheduler.planning.cluster_view import look
 from scheduler.planning.filters import PlacementRequest, constraints, containers, empty_room
 from scheduler.planning.model import ClusterView, serving_release
 from scheduler.planning.placement import Unplaced, landscape_of
-from scheduler.planning.volumes import RETRY_MS, choose_target, used_bytes
+from scheduler.planning.volumes import RETRY_MS, choose_target, leaves_by_promotion, used_bytes
 
 NODE_DOWN, PROBLEM, FULL, DRAIN_STUCK = "volume-down", "volume-problem", "volume-full", "volume-stuck"
+NO_STANDBY, WRITES_WAIT, STORE = "volume-standby", "volume-writes", "volume-store"
 """Alert codes."""
 
 SET_ASIDE_NAMED = 3
+
+
+class Loss(Enum):
+    """The effect on an app of losing the node of its volumes."""
+
+    FAILOVER = "failover"  # it continues by itself, with every synced write
+    RECOVERY = "recovery"  # it waits for the owner, and then has every synced write
+    WRITES = "writes"  # it may lose synced writes
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +53,9 @@ class VolumeWarning:
 
     def __str__(self) -> str:
         return f"{self.summary}; {self.hint}"
+
+    def for_status(self) -> str:
+        return symptom(str(self), self.summary, [self.absent_node], (self.code, self.subject))
 
 
 def current_view(core: NodeCore) -> ClusterView:
@@ -75,6 +88,20 @@ def specs_of(view: ClusterView, app: str) -> dict[str, VolumeSpec]:
     return {spec.name: spec for manifest in manifests if manifest is not None for spec in manifest.volumes}
 
 
+def wants_replication(view: ClusterView, record: AppVolumes) -> bool:
+    return any(spec.wants_replication for spec in specs_of(view, record.app).values())
+
+
+def why_not_replicated(view: ClusterView, record: AppVolumes, name: str) -> str:
+    """Say why a volume that wants replication is a plain folder; "" for any other volume."""
+    spec, volume = specs_of(view, record.app).get(name), record.volume(name)
+    if spec is None or not spec.wants_replication or volume is None or volume.is_replicated:
+        return ""
+    from scheduler.planning.conversion import why_plain
+
+    return why_plain(view, record, name) or "its conversion has not finished"
+
+
 def loss_of(record: AppVolumes, volume: Volume, now_ms: int) -> str:
     """Say what a recovery of one volume would lose."""
     if not (saved_ms := record.saved_ms(volume)):
@@ -102,7 +129,8 @@ def volume_warnings(view: ClusterView) -> Iterator[VolumeWarning]:
             continue
         node, specs = view.name_of(record.node), specs_of(view, app)
         if gone := absence(view, record.node):
-            yield _node_down(view, record, gone, is_needed=bool(running_users(view, app)))
+            if record.replication is None:  # `stores.health` knows more about the others
+                yield _node_down(view, record, gone, is_needed=bool(running_users(view, app)))
             continue
         if record.problem:
             summary = f"the volumes of {app} on {node} have a problem: {record.problem}"
@@ -139,7 +167,7 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
         return ""
     if gone := absence(view, record.node):
         return f"{member.name} {gone}; start it, or run `freecloud volumes recover {record.app}`"
-    if operation is None:
+    if operation is None and not leaves_by_promotion(view, record):
         answer = choose_target(view, landscape_of(view), record.app, used_bytes(record))
         if isinstance(answer, Unplaced):
             return str(answer)
@@ -152,10 +180,7 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
 
 def status_warnings(core: NodeCore) -> list[str]:
     view, kept = current_view(core), [each for each in core.ledger.state.volumes.leftovers if each.awaits_user]
-    warnings: list[str] = [
-        symptom(str(each), each.summary, [each.absent_node], (each.code, each.subject))
-        for each in volume_warnings(view)
-    ]
+    warnings = [each.for_status() for each in volume_warnings(view)]
     warnings += [_set_aside(view, each) for each in kept[:SET_ASIDE_NAMED]]
     if len(kept) > SET_ASIDE_NAMED:
         warnings.append(f"more set-aside folders: {len(kept) - SET_ASIDE_NAMED}; see `freecloud volumes list`")

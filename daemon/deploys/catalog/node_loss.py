@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from consensus.ledger.features.volume_records import Replication
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.main_node import uses_main_node
 from daemon.backup.schedule.messages import RECORD as BACKUP_SCHEDULE
@@ -39,6 +40,9 @@ def node_loss(state: LedgerState, members: Mapping[str, Manifest]) -> list[str]:
 def _volume_loss(state: LedgerState, manifest: Manifest) -> str:
     app, record = manifest.name, state.volumes.apps.get(manifest.name)
     member = None if record is None else state.members.get(record.node)
+    is_tied = bool(manifest.node or manifest.folders)
+    if record is not None and record.is_fully_replicated and record.replication is not None and not is_tied:
+        return _replicated_loss(state, record.app, record.replication)
     intervals = [each.snapshot_s for each in manifest.volumes]
     longest = max(intervals)
     period = f"{longest / 60:g} minutes" if longest >= 120 else show_duration(longest)
@@ -51,6 +55,14 @@ def _volume_loss(state: LedgerState, manifest: Manifest) -> str:
         cure = f"{app} is down until you run `freecloud volumes recover {app}`"
     place = "one node" if member is None else member.name
     return f"the files of {app} are on {place}; if that node is lost, {cure}, and {loss} are lost"
+
+
+def _replicated_loss(state: LedgerState, app: str, group: Replication) -> str:
+    when = "" if group.in_sync and group.replicas else "once a standby has its copy, "
+    after = "continues on a standby by itself"
+    if sum(each.is_always_on for each in state.active_members().values()) < QUORUM_NODES:
+        after = "continues on the other node once the mesh does"
+    return f"{when}{app} loses no synced write with a node, and {after}"
 
 
 def _database_loss(state: LedgerState, nodes: int) -> str:

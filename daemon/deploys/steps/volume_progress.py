@@ -7,7 +7,15 @@ from functools import partial
 
 import trio
 
-from consensus.ledger.features.volume_records import BeginOperation, OperationKind, Outcome, Phase, Reason
+from consensus.ledger.features.volume_records import (
+    BeginOperation,
+    OperationKind,
+    Outcome,
+    Phase,
+    Reason,
+    Replication,
+    RequestMove,
+)
 from daemon.apps.volumes.mounts import running_users
 from daemon.apps.volumes.warnings import current_view, specs_of
 from daemon.base.clock import deadline_in
@@ -88,11 +96,11 @@ class Progress:
         self.line["snapshot"] = number or None
         return f"saved the volumes of {self._app} in snapshot {number}" if number else f"{self._app} has no volumes"
 
-    def follow(self, begun: BeginOperation) -> Lines[VolumeProgress]:
+    def follow(self, begun: BeginOperation | RequestMove) -> Lines[VolumeProgress]:
         """Stream an operation that was committed. It continues if the client leaves."""
         return self.stream(partial(self._follow, begun))
 
-    async def _follow(self, begun: BeginOperation) -> str:
+    async def _follow(self, begun: BeginOperation | RequestMove) -> str:
         app, line, operation = self._app, self.line, begun.operation
         was_running = Condition.HEALTHY in _conditions(current_view(self._services), app)
         outcome, stopped_at = await self.until_done(begun)
@@ -115,7 +123,13 @@ class Progress:
             OperationKind.IMPORT: f"imported {names} on {line['node']}",
         }[operation.kind]
 
-    async def until_done(self, begun: BeginOperation) -> tuple[Outcome, float]:
+    async def follow_forced_recovery(self, node: NodeId) -> str:
+        """Wait for the app on the store that a recovery has made the primary."""
+        await self._until_healthy(node)
+        names = ", ".join(f"{self._app}/{name}" for name in self.line["volumes"])
+        return f"recovered {names} on {self.line['node']}"
+
+    async def until_done(self, begun: BeginOperation | RequestMove) -> tuple[Outcome, float]:
         """Like `_until_ended`, but raise FailedError if the operation has failed."""
         outcome, stopped_at = await self._until_ended(begun)
         if outcome.error:
@@ -123,7 +137,7 @@ class Progress:
             raise by_name(self._services, FailedError(what, why=outcome.error, hint=hint, code="volume.failed"))
         return outcome, stopped_at
 
-    async def _until_ended(self, begun: BeginOperation) -> tuple[Outcome, float]:
+    async def _until_ended(self, begun: BeginOperation | RequestMove) -> tuple[Outcome, float]:
         """Return the operation's outcome, and the time at which it began to stop the app."""
         services, id_, stopped_at = self._services, begun.operation.id, None
         visible_by = deadline_in(VISIBLE_S)
@@ -137,11 +151,25 @@ class Progress:
                 if record.is_held:
                     stopped_at = stopped_at or trio.current_time()
                 self._show(operation.phase.value, self._step(operation.kind, operation.phase))
+            elif record is not None and (group := record.replication) and group.move and group.move.id == id_:
+                visible_by = deadline_in(VISIBLE_S)
+                stopped_at = (stopped_at or trio.current_time()) if group.is_held else None
+                self._show(*self._hand_over_step(group, group.move.target))
             elif trio.current_time() >= visible_by:
                 hint = f"see `freecloud volumes list {self._app}`"
                 raise OutcomeUnknown(f"this node lost track of the {NOUNS[self.line['action']]}", hint=hint)
             with trio.move_on_after(REPEAT_S):
                 await services.change_signal.wait_after(seen)
+
+    def _hand_over_step(self, group: Replication, target: NodeId) -> tuple[VolumePhase, str]:
+        node, member = self.line["node"], group.member_on(target)
+        if group.is_cut_off:
+            return "finishing", f"promoting the standby on {node}"
+        if group.is_held:
+            return "stopping", f"stopping the app and sending its last writes to {node}"
+        if member not in group.chain:
+            return "copying", f"copying the volumes to {node}"
+        return "copying", f"waiting until {node} is in sync and has prepared the app"
 
     def _step(self, kind: OperationKind, phase: Phase) -> str:
         node = self.line["node"]

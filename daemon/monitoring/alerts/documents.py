@@ -55,6 +55,9 @@ _WARNINGS = {
     ("volume-problem", None): r"the volumes of {} on \S+ have a problem",
     ("volume-full", None): r"the volume {} holds ",
     ("volume-stuck", None): r"the volumes of {} cannot leave ",
+    ("volume-standby", None): r"the volumes of {} (have a single copy|cannot fail over),",
+    ("volume-writes", None): r"writes to the volumes of {} are waiting,",
+    ("volume-store", None): r"the store of the volumes of {} on ",
 }
 """The beginnings of the status warnings that say the same as an alert with this code and subject (None: any)."""
 

@@ -24,7 +24,7 @@ from daemon.monitoring.alerts.main_node_rules import main_node_problems
 from daemon.monitoring.alerts.postgres_rules import check_postgres
 from daemon.monitoring.alerts.shard_copies import count_short_shards
 from daemon.monitoring.alerts.sources import AlertSources
-from daemon.monitoring.alerts.volume_rules import check_volumes
+from daemon.monitoring.alerts.volume_rules import check_stores, check_volumes
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError
 from storage.index.index_tables import IndexPart
@@ -72,7 +72,8 @@ class Observer:
         self._check_files(seen, nodes)
         rules.check_expiry(seen, self._count_paused_buckets())
         if state.volumes.apps:
-            check_volumes(seen, current_view(core))
+            check_volumes(seen, view := current_view(core))
+            check_stores(seen, self._sources.volumes.healths(view).values())
         if certificates := self.certificate_problems():
             check_certificates(seen, certificates)
         if state.hosted:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from daemon.apps.domains.service import Domains
+from daemon.apps.volumes.service import VolumeService
 from daemon.cluster.own_record import OwnRecord
 from daemon.edge.sleep.service import SleepService
 from daemon.postgres.service import PostgresService
@@ -33,6 +34,7 @@ class AlertSources:
     runner: Runner
     shards: Shards
     sleep: SleepService
+    volumes: VolumeService
     backup_problem: Callable[[], Finding | None]
     is_restoring: Callable[[], bool]
     git_problems: Callable[[], dict[str, str]]

@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 from consensus.ledger.features.volume_records import AppVolumes, Reason
-from daemon.apps.volumes.warnings import DRAIN_STUCK, FULL, NODE_DOWN, PROBLEM, is_up, volume_warnings
+from daemon.apps.volumes.warnings import (
+    DRAIN_STUCK,
+    FULL,
+    NO_STANDBY,
+    NODE_DOWN,
+    PROBLEM,
+    STORE,
+    WRITES_WAIT,
+    VolumeWarning,
+    is_up,
+    volume_warnings,
+)
 from daemon.base.clock import when
 from daemon.monitoring.alerts.findings import CRITICAL, PATIENT, SNAPSHOT_OVERDUE, WARNING, Finding, Observation
 from scheduler.planning.model import ClusterView
 from scheduler.volumes.steps import scheduled_specs, snapshot_interval_s, volumes_to_save
+
+if TYPE_CHECKING:
+    from daemon.apps.volumes.stores.health import Health
 
 LATE_S_MAX = 3600.0
 """A snapshot is overdue when it is late by twice its interval, or by this much."""
@@ -18,13 +35,33 @@ FIRST_SNAPSHOT_PATIENCE = 30
 
 def check_volumes(seen: Observation, view: ClusterView) -> None:
     for each in volume_warnings(view):
-        seen.add(Finding(each.code, each.subject, CRITICAL if each.is_critical else WARNING, each.summary, each.hint))
+        seen.add(_finding(each))
     for app, record in view.volumes.items():
         if not is_up(view, record.node):  # no alert resolves only because nothing is heard of the node
             seen.unsure.update((code, app) for code in (NODE_DOWN, PROBLEM, DRAIN_STUCK, SNAPSHOT_OVERDUE))
             seen.unsure.update((FULL, f"{app}/{volume.name}") for volume in record.volumes)
         elif overdue := _overdue_snapshot(view, record):
             seen.add(overdue)
+
+
+def check_stores(seen: Observation, healths: Iterable[Health]) -> None:
+    """Report the problems of replicated volumes. No alert resolves only because a member has stopped answering."""
+    for health in healths:
+        app = health.record.app
+        for each in health.problems():
+            seen.add(_finding(each))
+        if not health.commits:
+            seen.unsure.add((NO_STANDBY, app))
+        if not health.answers(health.group.primary):
+            seen.unsure.add((WRITES_WAIT, app))
+        if not all(map(health.answers, health.group.members)):
+            seen.unsure.add((STORE, app))
+
+
+def _finding(warning: VolumeWarning) -> Finding:
+    severity = CRITICAL if warning.is_critical else WARNING
+    patience = PATIENT if warning.code == NO_STANDBY else 1  # a first copy takes time
+    return Finding(warning.code, warning.subject, severity, warning.summary, warning.hint, patience)
 
 
 def _overdue_snapshot(view: ClusterView, record: AppVolumes) -> Finding | None:

@@ -97,6 +97,7 @@ def test_what_a_rung_lacks_is_told_on_an_open_network_too() -> None:
 
 def test_replication_after_a_join_is_a_note_and_refused_uploads_are_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cli.commands.doctor.node_findings", lambda client: ())
+    monkeypatch.setattr("cli.commands.doctor.replication_findings", lambda client: ())
     warnings = ["older files may have only one copy until replication finishes", "uploads are refused"]
     node = {"name": "n1", "version": "1", "sandbox": "landlock", "sandbox_problems": [], "trusted": True}
     answers: dict[str, Any] = {

@@ -66,6 +66,7 @@ def test_repeated_snapshots_that_find_nothing_count_as_looks():
         (Volume("data", "f", 1, 1), 900.0, True),
         (Volume("data", "f", 1, 1), 3600.0, False),
         (Volume("data", "f", 1, 1), 0.0, False),
+        (Volume("data", "f", 1, 1, is_replicated=True), 900.0, False),
         (Volume("data", "f"), 900.0, False),
         (Volume("data", "f", 1, 1, BYTES_MAX + 1), 900.0, False),
     ],

@@ -121,6 +121,15 @@ class SeenNode(TypedDict):
     heard_s: float | None  # Seconds since the last direct message from it; null for never
 
 
+class VolumeLoss(TypedDict):
+    """The effect of losing one node on the apps whose volumes it serves."""
+
+    node: str  # Name of the node
+    fail_over: list[str]  # Apps that would continue by themselves, with every synced write
+    need_recovery: list[str]  # Apps that would wait for the owner, and then have every synced write
+    lose_writes: list[str]  # Apps that may lose synced writes, as a plain folder does since its last snapshot
+
+
 class Tolerance(TypedDict):
     """The running nodes that the mesh can and cannot lose now without losing its quorum, PostgreSQL or files."""
 
@@ -129,6 +138,8 @@ class Tolerance(TypedDict):
     needs: list[str]  # Names of the voters, relays and PostgreSQL members whose failure would stop writes
     failures: int  # Number of voters that may fail at the same time
     files_need: list[str]  # Names of the nodes that may have the only reachable copy of a file, for lack of room
+    volumes_need: NotRequired[list[str]]  # Names of the nodes without which an app with `replicate: true` would stop
+    volumes: NotRequired[list[VolumeLoss]]  # For each running node that serves volumes; absent if there is none
 
 
 class MainNode(TypedDict):

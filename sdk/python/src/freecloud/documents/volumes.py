@@ -6,11 +6,41 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 VolumeState = Literal[
-    "in-use", "unused", "pending", "moving", "restoring", "importing", "recovering", "node-down", "problem"
+    "in-use",
+    "unused",
+    "pending",
+    "moving",
+    "restoring",
+    "importing",
+    "recovering",
+    "node-down",
+    "problem",
+    "converting",
 ]
-VolumeAction = Literal["snapshot", "move", "restore", "import", "recover"]
+VolumeAction = Literal["snapshot", "move", "restore", "import", "recover", "convert"]
 VolumePhase = Literal["saving", "copying", "stopping", "finishing", "starting", "done"]
-SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup"]
+SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change"]
+CopyState = Literal["serving", "streaming", "copying", "waiting", "starting", "handing-over", "failed", "unreachable"]
+
+
+class VolumeCopy(TypedDict):
+    """One node's store of an app's replicated volumes."""
+
+    node: str  # Name of the node
+    role: Literal["primary", "standby", "joiner"]  # A joiner is catching up, and cannot take over yet
+    state: CopyState  # `waiting`: a primary lacks a standby for its writes, or another member gets no changes
+    problem: str  # Its last failure; empty if there is none
+    lag_frames: int | None  # Batches of changes that it has yet to sync; null for the primary, or if unknown
+    round_trip_ms: int | None  # Between its node and that of the primary; null for the primary, or if unknown
+
+
+class VolumeReplication(TypedDict):
+    """The stores that hold all replicated volumes of an app."""
+
+    summary: str  # What the app can rely on now, as a sentence
+    can_fail_over: bool  # Whether the app would continue by itself, with every synced write, without its node
+    copies: list[VolumeCopy]  # The primary comes first
+    disk_bytes: int  # Estimated size of all stores together, with their logs but without snapshots
 
 
 class Volume(TypedDict):
@@ -32,6 +62,8 @@ class Volume(TypedDict):
     saved_at: str | None  # A recovery would lose the writes after this time (ISO 8601, UTC)
     saved_age_s: float | None  # Seconds since then
     app_port: NotRequired[int]  # The `$PORT` that its app keeps; absent until a process app has run with it
+    replication: NotRequired[VolumeReplication]  # Absent for a plain folder
+    why_not_replicated: NotRequired[str]  # Only for a plain folder that has `replicate: true`
 
 
 class SnapshotVolume(TypedDict):

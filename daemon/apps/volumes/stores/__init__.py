@@ -1,0 +1,1 @@
+"""The stores of replicated volumes as their owner sees them: their health, their recovery and their export."""

@@ -1,0 +1,114 @@
+"""The child process that inspects a store or exports a volume from it. It changes none of the store's data."""
+
+from __future__ import annotations
+
+import io
+import re
+import sqlite3
+from collections.abc import Buffer
+from contextlib import closing
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from daemon.base.child_job import run_job, send_bytes
+from mesh.errors import ConflictError, DamagedError, DiskError, MissingError
+from scheduler.volumes.store import frames
+from scheduler.volumes.store.changes import ROOT, Inode, RemoveName, SetName
+from scheduler.volumes.store.inspection import inspect
+from scheduler.volumes.store.log_file import LogFile
+from scheduler.volumes.store.ring import Ring
+from scheduler.volumes.store.store import LOG, META
+
+FOLDER = re.compile(rb"[a-z0-9-]{1,40}\.[0-9a-f]{16}")
+FOLDERS_MAX = 1024
+PIECE_BYTES = 64 * 1024
+
+
+class Contents(NamedTuple):
+    folders: list[str]
+    changed_ms: int
+
+
+def read_contents(store: Path) -> Contents:
+    """List the volumes' folders, and find the last change, as they are after the frames in the ring.
+
+    The log's own modification time would not do, because a start of the member writes it too.
+    """
+    names: dict[bytes, bool] = {}
+    changed_ns = 0
+    with closing(LogFile(store / LOG, is_writable=False)) as log:
+        ring = Ring(log)
+        for position in range(log.state.checkpoint_position + 1, ring.last.position + 1):
+            for change in frames.changes_of(ring.read(position)):
+                if type(change) is Inode:
+                    changed_ns = max(changed_ns, change.changed)
+                elif isinstance(change, SetName | RemoveName) and change.parent == ROOT:
+                    names[change.name] = type(change) is SetName
+    try:
+        with closing(sqlite3.connect(f"{(store / META).as_uri()}?mode=ro", uri=True)) as meta:
+            for (name,) in meta.execute("SELECT name FROM names WHERE parent = ?", (ROOT,)):
+                names.setdefault(name, True)
+            changed_ns = max(changed_ns, meta.execute("SELECT max(changed) FROM inodes").fetchone()[0] or 0)
+    except sqlite3.Error as error:
+        raise DamagedError(f"cannot read {store / META}", why=str(error)) from error
+    folders = sorted(name.decode() for name, exists in names.items() if exists and FOLDER.fullmatch(name))
+    return Contents(folders[:FOLDERS_MAX], changed_ns // 1_000_000)
+
+
+def describe(store: Path, group: str) -> dict[str, Any]:
+    summary = inspect(store)
+    if summary.group != group:
+        raise ConflictError(f"cannot use the store {store}", why="it belongs to earlier volumes of the app")
+    contents = read_contents(store) if summary.is_complete else Contents([], 0)
+    return {"is_complete": summary.is_complete, "end": summary.last, **contents._asdict()}
+
+
+def choose_folder(store: Path, name: str, current: str) -> str:
+    """Find a volume's folder. A restore or an import that was interrupted leaves two of one name."""
+    folders = read_contents(store).folders
+    found = [each for each in folders if each.partition(".")[0] == name]
+    if f"{name}.{current}" in found:
+        return f"{name}.{current}"
+    if not found:
+        names = ", ".join(sorted({each.partition(".")[0] for each in folders})) or "none"
+        raise MissingError(f"the store has no volume {name}", hint=f"its volumes are: {names}")
+    if len(found) > 1:
+        hint = f"run `freecloud volumes extract {store} FOLDER` on its node"
+        raise ConflictError(f"the store has {len(found)} folders of the volume {name}", hint=hint)
+    return found[0]
+
+
+class _Pieces(io.RawIOBase):
+    """Sends what is written to the daemon."""
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, content: Buffer) -> int:
+        piece = bytes(memoryview(content)[:PIECE_BYTES])
+        send_bytes(piece)
+        return len(piece)
+
+
+def export(store: Path, folder: str) -> None:
+    from scheduler.volumes.store.extraction import write_tar
+
+    scratch = store.with_name(f"{store.name}.export")  # the node deletes it with the store
+    try:
+        scratch.mkdir(mode=0o700, exist_ok=True)
+    except OSError as error:
+        raise DiskError(f"cannot create {scratch}", why=str(error.strerror)) from error
+    with io.BufferedWriter(_Pieces(), PIECE_BYTES) as stream:
+        write_tar(store, stream, folder, scratch=scratch)
+
+
+def _work(job: dict[str, Any]) -> dict[str, Any]:
+    store = Path(job["store"])
+    if job["task"] == "inspect":
+        return {"result": describe(store, job["group"])}
+    export(store, choose_folder(store, job["name"], job["current"]))
+    return {"result": {}}
+
+
+if __name__ == "__main__":
+    run_job(_work, "the process that reads a store")

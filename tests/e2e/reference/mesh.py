@@ -18,6 +18,7 @@ from tests.e2e import images, registry
 from tests.e2e.catalog import Login
 from tests.e2e.cluster import COMMAND, Cluster, Daemon, cluster, wait_until
 from tests.e2e.isolation import is_apart
+from tests.e2e.leftovers import members_in
 from tests.e2e.pebble import Pebble, needs_pebble, pebble, wait_for_certificate
 from tests.e2e.ports import proxy
 from tests.e2e.postgres_clients import send_signal
@@ -199,6 +200,7 @@ class ReferenceMesh:
         while True:  # stopped processes cannot fork, or react to the end of the others
             everything = processes()
             found = {each for node, pid in daemons if pid is not None for each in tree(everything, pid, node.home)}
+            found.update(*(members_in(node.home) for node, _ in daemons))
             if found <= frozen:
                 break
             send_signal(found - frozen, signal.SIGSTOP)

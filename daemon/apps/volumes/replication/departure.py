@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 import trio
-from scheduler.planning.standbys import placement_of
 
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.warnings import current_view
@@ -13,6 +12,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import live_members
 from mesh.errors import FreecloudError
 from scheduler.planning.placement import landscape_of
+from scheduler.planning.standbys import placement_of
 from scheduler.replication.model import Standing, hosts_of
 
 QUORUM_S = 4.0

@@ -29,12 +29,10 @@ def duty_of(replication: Replication, member_id: str) -> Duty:
 
 def stalled_followers(status: Status, previous: Status) -> tuple[str, ...]:
     """Return the followers that do not stream, or have acknowledged nothing since a primary's previous status."""
-    before, stalled = {each.id: each.synced for each in previous.followers}, []
+    before = {each.id: each.synced for each in previous.followers}
     waited_for = status.last[1] if status.waiting_s >= STALLED_S else previous.last[1]
-    for each in status.followers:
-        if not each.is_streaming or (each.synced == before.get(each.id) and each.synced < waited_for):
-            stalled.append(each.id)
-    return tuple(stalled)
+    stuck = {each.id for each in status.followers if each.synced == before.get(each.id) and each.synced < waited_for}
+    return tuple(each.id for each in status.followers if each.id in stuck or not each.is_streaming)
 
 
 def report_of(app: str, status: Status, previous: Status) -> StoreReport:

@@ -8,7 +8,6 @@ from functools import partial
 from math import inf
 
 import trio
-from scheduler.planning.standbys import placement_of
 from scheduler.replication.volume_planner import VolumePlanner
 
 from consensus.ledger.features.replica_sets import Step
@@ -23,6 +22,7 @@ from daemon.replication.polling import BUSY_POLL_EVERY_S, OTHERS_MAX, POLL_EVERY
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
 from scheduler.planning.placement import landscape_of
+from scheduler.planning.standbys import placement_of
 from scheduler.replication.model import Host, Standing, hosts_of
 from scheduler.replication.volume_model import Placement
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from math import inf
 
 import trio
-from scheduler.planning.standbys import may_fail_over
 
 from consensus.ledger.features.replica_sets import LogEnd
 from consensus.ledger.features.volume_records import ConfirmBarrier, Replication
@@ -23,6 +22,7 @@ from mesh.errors import FreecloudError, UnavailableError
 from mesh.loop.clock import boottime
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
+from scheduler.planning.standbys import may_fail_over
 from scheduler.replication.model import UNKNOWN_END, can_be_replaced
 from scheduler.runtimes.shim_wire import UNATTENDED_STOP_S
 from scheduler.volumes.member.client import MemberProcess

@@ -7,6 +7,8 @@ import pytest
 from consensus.ledger.features.volume_records import OperationKind
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import ReleaseState
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.conversion import RETRY_S_MAX
 from tests.sim.volumes import APP, Rules, World
 from tests.tiers import sized
 
@@ -35,6 +37,25 @@ def test_no_write_is_lost_and_the_app_ends_up_running(failover_s):
         committed.update(world.committed)
     assert {OperationKind.MOVE, OperationKind.RESTORE} <= committed
     assert (OperationKind.RECOVER in committed) == bool(failover_s)
+
+
+def test_conversions_in_both_directions_lose_no_write_and_end_as_the_manifest_asks():
+    committed = set()
+    for seed in range(sized(2, full=100)):
+        world = World(seed, toggles_replicate=True)
+        world.run(FAULTY_S)
+        world.heal()
+        world.run(25)
+        for _ in range(2):
+            world.deploy()
+            world.now += RETRY_S_MAX
+            world.run(15)
+            state, record = world.state, world.state.volumes.apps[APP]
+            (spec,) = decode_manifest(state.releases[APP, state.apps[APP].current].manifest).volumes
+            assert (record.operation, record.is_fully_replicated) == (None, spec.replicate), seed
+            assert [node.id for node in world.nodes if node.writer] == [record.node], seed
+        committed.update(world.committed)
+    assert {OperationKind.CONVERT, OperationKind.MOVE} <= committed
 
 
 @pytest.mark.nightly

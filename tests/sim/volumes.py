@@ -4,6 +4,9 @@ The cluster state, the planner and the decisions in `scheduler.volumes.steps` ar
 committed log, of which each node has applied a prefix; a restarted node may have less than before, and a proposal may
 commit long after its proposer has died. `Node` is a double of the driver that takes the same steps, and can crash at
 every `yield`. A folder is the set of the writes that it holds.
+
+With `toggles_replicate`, deploys also switch replication on and off. The primary then runs alone: the members have a
+simulation of their own.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from types import SimpleNamespace
 
+from consensus.ledger.features.replica_sets import Keep
 from consensus.ledger.features.volume_records import (
     AbortOperation,
     AddVolume,
@@ -24,6 +28,7 @@ from consensus.ledger.features.volume_records import (
     RecordSnapshot,
     SnapshotPart,
     Tidied,
+    TidiedStores,
     VolumeOperation,
     for_volumes,
 )
@@ -70,6 +75,13 @@ class Recorded(LedgerState):
         return super().apply(index, term, payload)
 
 
+def place_of(record, folder=None, in_store=None):
+    """Name a folder on a node's disk. A conversion keeps the folder's id, and changes its place."""
+    volume = record.volume(NAME)
+    is_stored = volume.is_replicated if in_store is None else in_store
+    return record.replication.id if is_stored else "", folder or volume.folder
+
+
 class Node:
     def __init__(self, world, number):
         self.world = world
@@ -111,7 +123,7 @@ class Node:
         while True:
             yield
             if self.writer is not None:
-                assignment, folder = self.writer
+                assignment, (_, folder) = self.writer
                 if not may_write(self.record, self.id, [f"{NAME}.{folder}"]):
                     self.fence, self.writer = inf, None
                 elif assignment not in self.mine():
@@ -125,11 +137,11 @@ class Node:
             yield from self.barrier()
         if self.record is None:
             folder = self.world.new_id()
-            self.folders[folder] = set()
+            self.folders["", folder] = set()
             yield from self.propose(AddVolume(APP, NAME, folder))
-        elif self.mine() and may_write(self.record, self.id) and self.record.volume(NAME).folder in self.folders:
+        elif self.mine() and may_write(self.record, self.id) and place_of(self.record) in self.folders:
             self.fence = self.state.applied if is_fenced else self.fence
-            self.writer = max(self.mine(), key=lambda each: each.index), self.record.volume(NAME).folder
+            self.writer = max(self.mine(), key=lambda each: each.index), place_of(self.record)
 
     def work(self):
         while True:
@@ -147,20 +159,25 @@ class Node:
                     self.fence = inf
                     yield
                     self.writer = None
-                reason = Reason.MOVE if operation.kind is OperationKind.MOVE else Reason.RESTORE
+                reason = Reason.RESTORE if operation.kind is OperationKind.RESTORE else Reason.MOVE
                 yield from self.save(record, reason, operation.id, operation.phase)
             elif operation is None and may_save(record, self.id):
                 yield from self.save(record, Reason.SCHEDULE)
 
     def save(self, record, reason, *step):
         restic_id = self.world.new_id() * 4
-        self.world.snapshots[restic_id] = frozenset(self.folders.get(record.volume(NAME).folder, ()))
+        self.world.snapshots[restic_id] = frozenset(self.folders.get(place_of(record), ()))
         yield
         parts = (SnapshotPart(NAME, restic_id, 0),)
         yield from self.propose(RecordSnapshot(APP, record.repository, record.epoch, reason, parts, 0, *step))
 
     def fill(self, record):
-        folder, source = record.operation.id, fill_sources(record)[NAME]
+        if record.operation.kind is OperationKind.CONVERT:
+            store = record.operation.id, record.volume(NAME).folder
+            if store not in self.folders:
+                self.folders[store] = set(self.folders[place_of(record)])
+            return
+        folder, source = place_of(record, record.operation.id, record.fills_store(NAME)), fill_sources(record)[NAME]
         if not self.world.rules.remember_fills or self.filled.get(folder) != source:
             self.filled.pop(folder, None)
             self.folders[folder] = set()
@@ -175,8 +192,14 @@ class Node:
                 yield
             for leftover in self.state.volumes.leftovers:
                 if leftover.node == self.id and not leftover.is_kept:
-                    self.folders.pop(leftover.folder, None)
+                    for store, folder in list(self.folders):
+                        if (bool(store), folder) == (leftover.is_replicated, leftover.folder):
+                            del self.folders[store, folder]
                     yield from self.propose(Tidied(deleted=(leftover,)))
+            for retired in self.state.volumes.retired:
+                if retired.copy.node == self.id and retired.copy.keep is Keep.NO:
+                    self.folders = {key: writes for key, writes in self.folders.items() if key[0] != retired.copy.id}
+                    yield from self.propose(TidiedStores(APP, deleted=(retired.copy.id,)))
 
     def sight(self):
         running = self.writer[0] if self.writer else None
@@ -188,7 +211,7 @@ class Node:
         )
         record = NodeRecord(
             self.id, 1, 1, self.member.name, (), "", "", "0", 1, 4.0, 8 * GIB, 100 * GIB, 0, True, "uid", 0, "",
-            (), reports,
+            (), reports, why_no_mount="",
         )  # fmt: skip
         return SimpleNamespace(state=MemberState.ALIVE if self.is_heard else MemberState.DOWN, record=record)
 
@@ -200,7 +223,8 @@ class Node:
 class World:
     """The log, the leader, a client that writes, a user, and faults."""
 
-    def __init__(self, seed, *, failover_s=0.0, rules=Rules()):
+    def __init__(self, seed, *, failover_s=0.0, rules=Rules(), toggles_replicate=False):
+        self.toggles_replicate = toggles_replicate
         self.rng, self.failover_s, self.rules = random.Random(seed), failover_s, rules
         self.state, self.now, self.in_flight, self.snapshots = Recorded(), 0.0, [], {}
         self.nodes = [Node(self, number) for number in (1, 2, 3)]
@@ -218,7 +242,9 @@ class World:
         return f"{self.rng.getrandbits(64):016x}"
 
     def deploy(self):
-        manifest = Manifest(APP, "serve", volumes=(VolumeSpec(NAME, NAME, failover_s=self.failover_s),))
+        replicate = self.rng.random() < 0.6 if self.toggles_replicate else None
+        spec = VolumeSpec(NAME, NAME, failover_s=self.failover_s, replicate=replicate)
+        manifest = Manifest(APP, "serve", volumes=(spec,))
         number = 1 + max((number for _, number in self.state.releases), default=0)
         self.script.say(PutRelease(Release(APP, number, "b" * 64, 1, encode_manifest(manifest), "", 0, ()), 1))
 
@@ -268,12 +294,12 @@ class World:
         elif kind is OperationKind.RECOVER:
             assert self.acknowledged <= self.content(before), "the folder that was set aside lost writes"
             assert content == self.snapshots[before.latest(NAME).restic_id]
-        if kind is not OperationKind.MOVE:
+        if kind not in (OperationKind.MOVE, OperationKind.CONVERT):
             self.acknowledged = set(content)
 
     def content(self, record):
         node = next(node for node in self.nodes if node.id == record.node)
-        return node.folders.get(record.volume(NAME).folder, set())
+        return node.folders.get(place_of(record), set())
 
     def advance(self, node):
         if node.is_heard:
@@ -308,14 +334,14 @@ class World:
         record, other, dice = self.state.volumes.apps.get(APP), self.rng.choice(self.nodes), self.rng.random()
         if record is None:
             return
-        if dice < 0.05:
+        if dice < (0.01 if self.toggles_replicate else 0.05):  # otherwise the volume is rarely idle
             move = VolumeOperation(self.new_id(), OperationKind.MOVE, other.id)
             self.send(for_volumes(BeginOperation(APP, record.epoch, move)))
-        elif dice < 0.06 and record.snapshots:
+        elif 0.05 <= dice < 0.06 and record.snapshots:
             number = self.rng.choice(record.snapshots).number
             restore = VolumeOperation(self.new_id(), OperationKind.RESTORE, record.node, (NAME,), number)
             self.send(for_volumes(BeginOperation(APP, record.epoch, restore)))
-        elif dice < 0.068 and record.operation is not None:
+        elif 0.05 <= dice < 0.068 and record.operation is not None:
             self.send(for_volumes(AbortOperation(APP, record.operation.id, "cancelled")))
         elif 0.07 < dice < 0.075:
             self.deploy()

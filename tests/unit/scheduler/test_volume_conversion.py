@@ -1,0 +1,164 @@
+"""When the leader puts volumes into a store, and when it takes them out again."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from consensus.ledger.features.volume_records import AbortOperation, AddVolume, BeginOperation, OperationKind
+from gossip.members import MemberState
+from mesh.errors import UsageError
+from mesh.levels import GATE
+from scheduler.planning import conversion, replication_texts
+from tests.unit.scheduler.replicated import ONE, THREE, TWO, Mesh, manifest
+
+BOTH = "{data: {path: data, replicate: true}, media: {path: media, replicate: %s}}"
+
+
+def kinds(mesh):
+    return [(each.kind, each.target, each.names) for each in mesh.begun()]
+
+
+def test_only_volumes_that_ask_for_it_are_converted():
+    assert kinds(Mesh()) == [(OperationKind.CONVERT, ONE, ("data",))]
+    assert kinds(Mesh(manifest(BOTH % "false"))) == [(OperationKind.CONVERT, ONE, ("data",))]
+    for volumes in ("{data: data}", "{data: {path: data, replicate: false}}"):
+        assert Mesh(manifest(volumes)).plan().reasons == ()
+    converted = Mesh().replicate()
+    assert converted.notes.is_fully_replicated
+    assert not converted.plan().entries
+
+
+def test_an_unused_volume_joins_the_store_because_it_would_prevent_a_failover():
+    mesh = Mesh()
+    mesh.change(AddVolume("notes", "old", "c" * 16))
+    assert kinds(mesh) == [(OperationKind.CONVERT, ONE, ("data", "old"))]
+
+
+def test_each_obstacle_is_named_and_its_end_begins_the_conversion():
+    assert "only one always-on node" in Mesh(nodes=1).reasons()
+    mesh = Mesh(manifest(more="constraints: {disk: ssd}"))
+    mesh.why_no_mount[ONE] = "/dev/fuse does not exist"
+    assert "n1 cannot mount a replicated volume, because /dev/fuse does not exist" in mesh.reasons()
+    mesh.why_no_mount[ONE] = None
+    assert "n1 has not reported yet" in mesh.reasons()
+    mesh.why_no_mount.clear()
+    mesh.label(TWO, {})
+    mesh.machines[THREE].disk_bytes = 256 << 20
+    why = conversion.why_plain(mesh.view(), mesh.notes, "data")
+    assert "n2 lacks the required label disk=ssd" in why
+    assert "n3 has 256Mi of disk free, but a standby needs 512Mi" in why
+    assert replication_texts.summary(mesh.view(), mesh.notes) == (
+        [],
+        [f"the volumes of notes are not replicated, because {why}"],
+    )
+    assert not mesh.begun()
+    mesh.machines[THREE].disk_bytes = 1 << 30
+    mesh.machines[ONE].state = MemberState.SUSPECT
+    assert not mesh.begun()
+    mesh.machines[ONE].state = MemberState.ALIVE
+    assert mesh.begun()
+
+
+def test_nothing_is_converted_during_an_upgrade(monkeypatch):
+    mesh = Mesh()
+    monkeypatch.setattr(GATE, "_read_level", lambda: 30)
+    assert "not every trusted node is upgraded" in mesh.reasons()
+    assert not mesh.begun()
+
+
+def test_a_conversion_waits_for_a_rollout():
+    mesh = Mesh()
+    mesh.deploy(manifest())
+    assert "replicate the volumes after the rollout of notes" in mesh.reasons()
+    assert not mesh.begun()
+    mesh.settle()
+    assert mesh.notes.operation.kind is OperationKind.CONVERT
+
+
+def test_one_app_is_converted_at_a_time():
+    mesh = Mesh(nodes=1)
+    mesh.add_app(manifest(name="wiki"))
+    mesh.join(replace(mesh.facts.members[ONE], node_id=TWO, name="n2"))
+    assert len(mesh.begun()) == 1
+    mesh.act()
+    assert "after the conversion of the volumes of notes" in mesh.reasons("wiki")
+    mesh.finish_operation()
+    mesh.act()
+    assert mesh.volumes.apps["wiki"].operation.kind is OperationKind.CONVERT
+
+
+def test_the_pause_after_a_failure_doubles():
+    mesh = Mesh()
+    for pause_s in (60, 120, 240):
+        mesh.act()
+        mesh.change(AbortOperation("notes", mesh.notes.operation.id, "the disk is full"))
+        assert mesh.plan().next_check_s == pause_s
+        mesh.wall_ms += pause_s * 1000 - 1
+        assert "the last attempt failed: the disk is full" in mesh.reasons()
+        assert not mesh.begun()
+        mesh.wall_ms += 1
+    assert mesh.begun()
+
+
+def test_without_snapshots_the_owner_agrees_by_taking_one():
+    mesh = Mesh(manifest("{data: {path: data, replicate: true, snapshots: off}}"))
+    assert "it begins after `freecloud volumes snapshot notes`" in mesh.reasons()
+    assert not mesh.begun()
+    mesh.wall_ms += 1000
+    mesh.snapshot()
+    assert mesh.begun()
+
+
+def test_only_a_new_app_is_converted_without_a_snapshot():
+    mesh = Mesh()
+    assert conversion.first_conversion(mesh.view(), mesh.notes, "d" * 16) is None
+    for name, earlier, is_new in (("wiki", None, True), ("blog", manifest("{}", name="blog"), False)):
+        if earlier is not None:
+            mesh.deploy(earlier)
+        mesh.deploy(manifest(name=name))
+        mesh.change(AddVolume(name, "data", "e" * 16))
+        operation = conversion.first_conversion(mesh.view(), mesh.volumes.apps[name], "d" * 16)
+        assert (operation is not None) is is_new
+    mesh.change(
+        BeginOperation("wiki", 1, conversion.first_conversion(mesh.view(), mesh.volumes.apps["wiki"], "d" * 16))
+    )
+    assert mesh.volumes.apps["wiki"].is_held
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "stored"), [("true", "false", ["data"]), ("false", "true", ["data", "media"])]
+)
+def test_a_later_change_of_replicate_takes_effect(before, after, stored):
+    mesh = Mesh(manifest(BOTH % before)).replicate(TWO)
+    mesh.deploy(manifest(BOTH % after))
+    mesh.settle()
+    assert (mesh.notes.operation.kind, mesh.notes.operation.target) == (OperationKind.MOVE, ONE)
+    assert "two short restarts" in replication_texts.summary(mesh.view(), mesh.notes)[0][0]
+    mesh.finish_operation()
+    assert mesh.notes.replication is None
+    mesh.wall_ms += 1
+    mesh.replicate()
+    assert [each.name for each in mesh.notes.volumes if each.is_replicated] == stored
+    assert not mesh.plan().entries
+
+
+def test_a_store_is_not_given_up_for_a_conversion_that_could_not_follow():
+    mesh = Mesh(manifest(BOTH % "false"), nodes=2).replicate(TWO)
+    mesh.down(TWO)
+    mesh.deploy(manifest(BOTH % "true"))
+    mesh.settle()
+    assert mesh.notes.operation is None
+    assert "no other node can hold a standby: n2 is down" in mesh.reasons()
+
+
+def test_a_volume_without_the_key_stays_replicated_and_cannot_become_writes():
+    mesh = Mesh().replicate(TWO)
+    (notice,) = replication_texts.release_notices(mesh.notes, manifest("{data: data}"))
+    assert "stays replicated" in notice
+    mesh.deploy(manifest("{data: data}"))
+    mesh.settle()
+    assert mesh.notes.operation is None
+    with pytest.raises(UsageError, match="cannot have `writes`"):
+        replication_texts.check_release(mesh.notes, manifest("{data: {writes: data}}"))

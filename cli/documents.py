@@ -188,6 +188,16 @@ class Downloaded(TypedDict):
     path: str  # local path
 
 
+class VolumeExtracted(TypedDict):
+    """The files that were copied out of a replicated volume's store."""
+
+    path: str  # Folder that was written
+    files: int  # Number of files, without folders
+    size_bytes: int  # Their total size
+    problems: list[str]  # What is damaged or missing in the copy, one sentence each; at most 1,000
+    problem_count: int  # Number of all problems
+
+
 class VolumeExported(TypedDict):
     """A volume that was saved as a tar archive."""
 
@@ -403,6 +413,7 @@ PRINTED: dict[str, Any] = {
     "volumes snapshot": volumes.VolumeProgress,
     "volumes restore": volumes.VolumeProgress,
     "volumes export": VolumeExported,
+    "volumes extract": VolumeExtracted,
     "volumes import": volumes.VolumeProgress,
     "volumes move": volumes.VolumeProgress,
     "volumes cancel": volumes.VolumeOperation,

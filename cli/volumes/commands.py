@@ -7,7 +7,7 @@ from typing import Any
 
 from cli import confirmation
 from cli.options import Run, about, verb, verbs
-from cli.volumes import listing, operations, transfers
+from cli.volumes import extraction, listing, operations, transfers
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -57,6 +57,13 @@ def _add_transfers(place: Any) -> None:
     load.add_argument("--create", action="store_true", help="create the volume even though no app names it")
     about(load, "--to", "node", metavar="NODE", help="preferred node, if the app has no volumes yet")
     confirmation.add_flags(load, "replacing the content")
+    summary = "copy a replicated volume's files out of a store on this disk; needs no running node"
+    example = "freecloud volumes extract ./volumes/notes/stores/3f9a ./notes"
+    extract = verb(place, "extract", summary, extraction.extract, example)
+    extract.add_argument("store", metavar="STORE", help="a folder in volumes/APP/stores of a node's state directory")
+    extract.add_argument("folder", metavar="FOLDER", help="a new or empty folder, which gets a folder for each volume")
+    text = "keep the owners, counted from this id, and set-user-id bits; needs root (default: you own all files)"
+    extract.add_argument("--first-id", type=int, metavar="ID", help=text)
 
 
 def _add_set_aside(parser: argparse.ArgumentParser, text: str) -> None:

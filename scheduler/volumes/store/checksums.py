@@ -38,6 +38,13 @@ def unpack(sums: bytes) -> list[int]:
     return list(_SUMS.unpack(sums.ljust(_SUMS.size, b"\0")))
 
 
+def wrong_blocks(sums: bytes, data: bytes) -> set[int]:
+    found = of_chunk(data)
+    if found == sums:
+        return set()
+    return {number for number, pair in enumerate(zip(unpack(sums), unpack(found), strict=True)) if pair[0] != pair[1]}
+
+
 def block_of(data: bytes, number: int) -> bytes:
     return data[number * BLOCK_BYTES : (number + 1) * BLOCK_BYTES]
 

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from mesh.loop.linux_calls import sync_file_system
+from scheduler.volumes.store.checksums import CHUNK_BYTES
 from scheduler.volumes.store.failures import failure
 
 SHARDS = 256
@@ -157,6 +159,14 @@ class DataFiles:
         """Drop a range that was just read from the page cache."""
         if inode in self._descriptors:
             os.posix_fadvise(self._descriptors[inode], offset, size, os.POSIX_FADV_DONTNEED)
+
+
+def chunks_with_data(descriptor: int) -> Iterator[int]:
+    """Yield the numbers of a file's chunks that are not entirely in a hole."""
+    offset = next_data(descriptor, 0)
+    while offset is not None:
+        yield offset // CHUNK_BYTES
+        offset = next_data(descriptor, (offset // CHUNK_BYTES + 1) * CHUNK_BYTES)
 
 
 def next_data(descriptor: int, offset: int) -> int | None:

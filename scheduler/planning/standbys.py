@@ -71,9 +71,11 @@ def placement_of(view: ClusterView, record: AppVolumes, landscape: ClusterAlloca
     """Judge every node for the planner of an app's members."""
     landscape = landscape or landscape_of(view)
     users, rooms = sharing.users_of(view, record.app), list(landscape.rooms())
-    exclusions = {room.member.node_id: exclusion(room, users) for room in rooms}
+    serving = [each for user in users if (each := sharing.serving_manifest(view, user.name)) is not None]
+    # A release that has not proved itself removes no standby, because its rollout may fail.
+    exclusions = {room.member.node_id: exclusion(room, serving) and exclusion(room, users) for room in rooms}
     allowed = [room for room in rooms if not exclusions[room.member.node_id]]
-    own = [room for room in rooms if room.member.node_id == record.node and room not in allowed]
+    own = [room for room in rooms if room.member.node_id == record.node]
     return Placement(
         may_fail_over=may_fail_over(view, record),
         excluded={node: why for node, why in exclusions.items() if why},

@@ -29,6 +29,9 @@ TITLES: Mapping[DataKind, str] = {
     "app": "its part of the data of",
 }
 
+KEPT_STORE = "store."
+"""With its id, the name of a kept store among the set-aside files. No volume's name has a dot."""
+
 EXTERNAL: Collection[DataKind] = ("attached", "folder", "app")
 """The kinds of data that belong to another server or app, and are never deleted with a removed app."""
 
@@ -77,6 +80,7 @@ class Inventory:
         state = self._state
         names = {*self.records, *state.volumes.apps}
         names |= {each.app for each in state.volumes.leftovers if each.is_kept}
+        names |= {each.app for each in state.volumes.retired if each.copy.is_kept}
         names |= {each.app for each in state.postgres.databases.values() if each.app}
         names |= {app for app, tables in self.tables.items() if not tables.can_log_in}
         return [name for name in sorted(names) if name not in state.apps and self.holdings(name)]
@@ -135,6 +139,9 @@ class Inventory:
                 yield Holding("volume", f"{name}/{volume.name}", users)
         for volume_name in sorted({each.name for each in volumes.leftovers if each.is_kept and each.app == name}):
             yield Holding("set_aside", f"{name}/{volume_name}")
+        for store in volumes.retired:
+            if store.app == name and store.copy.is_kept:
+                yield Holding("set_aside", f"{name}/{KEPT_STORE}{store.copy.id}")
 
     def _databases(self, name: str) -> Iterator[Holding]:
         state = self._state

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 import trio
 
-from consensus.ledger.features.volume_records import DiscardLeftovers, for_volumes
+from consensus.ledger.features.volume_records import DiscardLeftovers, DiscardStores, for_volumes
 from daemon.apps.projects.members import all_projects
 from daemon.apps.volumes.requests import plan_removal
 from daemon.apps.volumes.warnings import current_view
@@ -14,7 +14,7 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removal import remove_app
-from daemon.deploys.removed.holdings import Holding, Inventory
+from daemon.deploys.removed.holdings import KEPT_STORE, Holding, Inventory
 from daemon.deploys.removed.inventory import take_inventory, wait_until_ended
 from daemon.deploys.removed.records import delete_removed, recorded_names
 from daemon.deploys.removed.views import kept_document
@@ -128,6 +128,10 @@ async def _delete_volume(services: AppComponents, app: str, name: str) -> None:
 
 
 async def _delete_set_aside(services: AppComponents, app: str, name: str) -> None:
+    if name.startswith(KEPT_STORE):
+        discard = for_volumes(DiscardStores(app, (name.removeprefix(KEPT_STORE),)))
+        await services.ledger.propose(discard, deadline=change_deadline(services))
+        return
     leftovers = services.ledger.state.volumes.leftovers
     folders = tuple((name, each.folder) for each in leftovers if each.is_kept and (each.app, each.name) == (app, name))
     await services.ledger.propose(for_volumes(DiscardLeftovers(app, folders)), deadline=change_deadline(services))

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.ledger.features.postgres_records import Database
-from consensus.ledger.features.volume_records import AppVolumes, Leftover, Volume
+from consensus.ledger.features.replica_sets import Keep, Retired
+from consensus.ledger.features.volume_records import AppVolumes, Leftover, RetiredStore, Volume
 from consensus.ledger.ledger_entries import RemoveApp
 from consensus.ledger.records import Release
 from daemon.backup import MARKER
@@ -64,6 +65,16 @@ def test_apps_that_an_earlier_version_removed_are_found_by_their_data():
     tables = {name: AppTables((), frozenset(), can_log_in=name == "user") for name in ("guests", "user")}
     found = inventory_of(state, removed("empty"), tables=tables)
     assert found.removed_apps() == ["aside", "blog", "guests", "wiki"]
+
+
+def test_a_kept_store_is_part_of_a_removed_apps_data():
+    state = three_members()
+    stores = (("wiki", Keep.ALWAYS), ("blog", Keep.NO))
+    state.volumes._members.retired = tuple(
+        RetiredStore(app, "", Retired("1" * 16, TRUSTED, keep)) for app, keep in stores
+    )
+    assert inventory_of(state).removed_apps() == ["wiki"]
+    assert deletable(inventory_of(state), "wiki") == {f"the set-aside files of wiki/store.{'1' * 16}": True}
 
 
 def test_a_bucket_counts_once_it_has_files_and_stays_for_its_other_users():

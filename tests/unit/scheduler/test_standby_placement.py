@@ -59,6 +59,15 @@ def test_settings_exclude_a_node_and_measurements_only_keep_a_new_standby_away()
     assert TWO not in {*placement(mesh).holders, *placement(mesh).runners, *placement(mesh).excluded}
 
 
+def test_new_constraints_exclude_a_standby_only_once_their_release_serves():
+    mesh = Mesh().replicate(TWO, THREE)
+    mesh.label(THREE, {})
+    mesh.deploy(manifest(more="constraints: {disk: ssd}"))
+    assert not placement(mesh).excluded
+    mesh.settle()
+    assert list(placement(mesh).excluded) == [THREE]
+
+
 def test_every_app_that_mounts_the_volumes_counts():
     mesh = Mesh().replicate(TWO)
     container = Container(mounts=(SharedMount("/data", "notes", "data"),))

@@ -18,9 +18,10 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent import replica_files
-from scheduler.agent.disk_watch import DiskWatch, measure
+from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
 from scheduler.agent.restart_delay import RetryFacts
+from scheduler.agent.tree_size import measure
 from scheduler.builds.builder import Builder
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain, load_toolchain

@@ -13,14 +13,13 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from scheduler.agent.closed_folders import open_up
 from scheduler.agent.replica_files import read_built
+from scheduler.agent.tree_size import ENTRIES_MAX, measure
 
 NOISE_BYTES = 1024 * 1024
 """While the file system's free space has changed by less, nobody can have written more: not worth a walk."""
@@ -29,9 +28,6 @@ WALK_AT_LEAST_EVERY_S = 60.0
 
 WALK_SHARE_MAX = 0.02
 """Of one core, for all of these walks of one replica; a tree of a million files is walked rarely."""
-
-ENTRIES_MAX = 200_000
-"""Files and folders of one replica; more is a flood of another kind."""
 
 LOW_SHARE, LOW_BYTES_MAX = 0.1, 2 << 30
 """A disk is nearly full when less than this share of it, and less than this many bytes, are free."""
@@ -110,37 +106,6 @@ def is_disk_low(path: Path) -> bool:
     return status.f_bavail * status.f_frsize < low_bytes or status.f_favail < LOW_INODES_SHARE * status.f_files
 
 
-def measure(
-    folders: tuple[Path, ...], entries_max: int = ENTRIES_MAX, *, skips_shared: bool = False
-) -> tuple[int, int]:
-    """Bytes on disk and entries below these folders, following no link; stops early when there are far too many.
-
-    Args:
-        skips_shared: Count a file with several names once, and only if all of them are in these folders. One that is
-            linked from a `writes` volume counts against that volume's size.
-    """
-    names: Counter[int] = Counter()  # by inode
-    used_bytes = entries = 0
-    waiting = [str(folder) for folder in folders]
-    while waiting and entries <= entries_max:
-        try:
-            with _look_into(waiting.pop()) as found:
-                for entry in found:
-                    with suppress(FileNotFoundError):  # the app removed it meanwhile
-                        status = entry.stat(follow_symlinks=False)
-                        if stat.S_ISDIR(status.st_mode):
-                            waiting.append(entry.path)
-                        elif skips_shared and status.st_nlink > 1:
-                            names[status.st_ino] += 1
-                            if names[status.st_ino] < status.st_nlink:
-                                continue
-                        entries += 1
-                        used_bytes += status.st_blocks * 512
-        except OSError:
-            continue  # the app removed it meanwhile
-    return used_bytes, entries
-
-
 def removed_and_open(processes: Iterable[int], devices: Container[int]) -> int:
     """Bytes on these devices that belong to no folder any more, and are kept by these processes' descriptors."""
     found: dict[tuple[int, int], int] = {}
@@ -154,12 +119,3 @@ def removed_and_open(processes: Iterable[int], devices: Container[int]) -> int:
                     if stat.S_ISREG(status.st_mode) and not status.st_nlink and status.st_dev in devices:
                         found[status.st_dev, status.st_ino] = status.st_blocks * 512
     return sum(found.values())
-
-
-def _look_into(folder: str) -> AbstractContextManager[Iterator[os.DirEntry[str]]]:
-    """Also where the app has closed it, to itself and so to us."""
-    try:
-        return os.scandir(folder)
-    except PermissionError:
-        open_up(folder)
-        return os.scandir(folder)

@@ -11,8 +11,8 @@ import trio
 
 from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import SOURCE, Built, python_variables, write_built
+from scheduler.agent.tree_size import measure
 from scheduler.builds.build_locks import BuildLocks, DependencyList
 from scheduler.builds.fetched_tools import seal_shared_folder
 from scheduler.builds.language_settings import configure_languages

@@ -583,7 +583,7 @@ def _refuse_unsupported(plan: ReplicaPlan, places: Mapping[str, Place]) -> None:
             why = "an app with replicated volumes cannot change between a process and a container"
         else:
             continue
-        hint = f"make its volumes plain folders first, with `freecloud volumes move {app} NODE --plain`"
+        hint = f"first deploy the previous version of {app} with `replicate: false` on its volumes"
         raise FailedError(f"cannot attach volume {name}", why=why, hint=hint, code=BUILD_FAILED)
 
 

@@ -19,8 +19,8 @@ import trio
 
 from mesh.errors import FailedError, UsageError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import volume_user
+from scheduler.agent.tree_size import measure
 from scheduler.containers.layers import layer_folders
 from scheduler.containers.requirements import ID_COUNT
 from scheduler.manifest.container_spec import ARCHITECTURES, Image, SharedMount

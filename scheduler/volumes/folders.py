@@ -9,6 +9,7 @@ volumes/APP/
     .runs/RUN               a record of each process tree that uses the volumes
     .writer, .writer-OTHER  locked by the supervisor process of the app's replica, or of another app's
     .fence                  the Raft index that the node must have applied before the app may start
+    .linked                 the id of the last conversion whose store was completed
     .jobs/                  scratch space for restic and the worker that runs it
     stores/MEMBER/          a store of the replicated volumes
     replicated/             empty; in the primary's mount namespace it is that store, with these entries:
@@ -22,6 +23,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -136,12 +138,12 @@ class AppFolders:
 
     def contents(self) -> list[tuple[str, str]]:
         """Return the volume name and the id of each folder that exists."""
-        from consensus.ledger.features.volume_records import ID, NAME
-
         parents = (self.path, self.owned) if self.store is None else (self.mount_point,)
-        paths = (path for parent in parents for path in parent.glob("*.*"))
-        names = (path.name for path in paths if re.fullmatch(rf"{NAME}\.{ID}", path.name))
-        return [(name.partition(".")[0], name.partition(".")[2]) for name in sorted(names)]
+        return _folders_in(parents)
+
+    def mirrors(self) -> list[tuple[str, str]]:
+        """Return the volume name and the id of each folder that has a mirror."""
+        return _folders_in([self.path / ".state"])
 
     def fence(self) -> int:
         try:
@@ -263,6 +265,14 @@ class Place:
 def pending_name(name: str, folder: str) -> str:
     """Return the name of a folder's `Pending` note in the root of a store."""
     return f".{name}.{folder}.pending"
+
+
+def _folders_in(parents: Iterable[Path]) -> list[tuple[str, str]]:
+    from consensus.ledger.features.volume_records import ID, NAME  # imported late, for the children of `calls`
+
+    paths = (path for parent in parents for path in parent.glob("*.*"))
+    names = (path.name for path in paths if re.fullmatch(rf"{NAME}\.{ID}", path.name))
+    return [(name.partition(".")[0], name.partition(".")[2]) for name in sorted(names)]
 
 
 def apps_in(root: Path) -> list[str]:

@@ -21,12 +21,12 @@ from daemon.config.home import DATA_FOLDERS, Home
 from daemon.local.app_processes import shims_of
 from mesh.errors import FreecloudError
 from tests import old_versions
-from tests.acceptance.test_shares import OWNER, as_ordinary_user
 from tests.e2e import images, mounts, notes_app
 from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
 from tests.e2e.groups import get, put
 from tests.e2e.managed_postgres import connect, postgres_cluster, wait_for_copies
 from tests.e2e.mounts import PowerDisk
+from tests.e2e.ordinary_user import OWNER, as_ordinary_user
 from tests.e2e.scribe_app import Scribe
 from tests.e2e.scribe_container import ContainerScribe
 from tests.tools.odd_trees import describe, make_odd_tree

@@ -8,10 +8,11 @@ import pytest
 from tests.acceptance.shared.test_containers import deploy, deployed, inside, replica
 from tests.acceptance.test_carried_layers import healthy, mesh, volumes
 from tests.acceptance.test_kept_files import exported, placed, run, wait_set_aside
-from tests.acceptance.test_shares import as_ordinary_user, scratch, write
+from tests.acceptance.test_shares import scratch, write
 from tests.e2e import images, registry
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.images import Entry
+from tests.e2e.ordinary_user import as_ordinary_user
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import require_restic
 from tests.unit.scheduler_runtime.targets import require_own_network

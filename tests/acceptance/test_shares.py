@@ -22,6 +22,7 @@ from tests.e2e import images, registry
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, command_environment, freecloud, wait_until
 from tests.e2e.git_server import git_server
 from tests.e2e.mounts import small_disk
+from tests.e2e.ordinary_user import OWNER, as_ordinary_user
 from tests.e2e.reference import PATIENT, missing, reference_mesh
 from tests.e2e.removed_apps import purge_removed
 from tests.tools.schema_check import misfits_printed
@@ -29,7 +30,6 @@ from tests.tools.schema_check import misfits_printed
 MISSING = images.missing() or registry.missing()
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING or "")
 
-OWNER = 23461
 CAP_SETFCAP = 31
 SERVER = "command: python -m http.server $PORT --bind 127.0.0.1\n"
 HTTPD = "[sh, -c, \"trap 'exit 0' TERM; httpd -f -p 8000 -h /media & wait\"]"
@@ -399,18 +399,6 @@ def test_no_token_shares_a_folder_and_neither_an_apps_token_nor_a_commit_adds_a_
         assert f"would give web the folder {files}/other" in str(wait_until("the commit is handled", outcome))
         assert page(node, "web", "/data/a") == "a"
         assert node.get("web", "/more/b")[0] == 404
-
-
-def as_ordinary_user(folder: Path) -> tuple[str, ...]:
-    """Return a prefix that runs a command as OWNER, who has what containers need in a mount namespace of its own."""
-    folder.mkdir()
-    (folder / "passwd").write_text(Path("/etc/passwd").read_text() + f"sharer:x:{OWNER}:{OWNER}::/:/bin/sh\n")
-    for name in ("subuid", "subgid"):
-        (folder / name).write_text("sharer:3000000:65536\n")
-    script = "".join(f"mount --bind {folder}/{name} /etc/{name}; " for name in ("passwd", "subuid", "subgid"))
-    script += "mount -t tmpfs -o mode=755 none /dev/net; mknod -m 666 /dev/net/tun c 10 200; "
-    script += f'exec setpriv --reuid={OWNER} --regid={OWNER} --clear-groups "$@"'
-    return "unshare", "--mount", "sh", "-ec", script, "sh"
 
 
 @pytest.mark.nightly

@@ -38,8 +38,9 @@ from mesh.errors import (
 )
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.context import ReplicaContext
-from scheduler.agent.disk_watch import DiskWatch, measure
+from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import default_environment, give_tree, memory_folder, write_secrets
+from scheduler.agent.tree_size import measure
 from scheduler.builds.output import BuildLog
 from scheduler.builds.owner_settings import CERTIFICATES, PROXIES, OwnerSettings, is_this_machine
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_program

@@ -20,6 +20,7 @@ from daemon.apps.volumes.driver import AppDriver
 from daemon.apps.volumes.first_conversion import begin_first_conversion
 from daemon.apps.volumes.process_files import ProcessFiles
 from daemon.apps.volumes.repositories import Repositories
+from daemon.apps.volumes.store_remains import StoreRemains
 from daemon.cluster.core import NodeCore
 from mesh.backoff import Backoff
 from mesh.errors import ConflictError, FailedError, FreecloudError, MissingError, UnavailableError
@@ -61,6 +62,7 @@ class VolumeNode:
         self._drivers: dict[str, AppDriver] = {}
         self._exports = trio.Semaphore(EXPORTS_MAX)
         self._setting_aside = trio.Lock()  # held while a leftover is recorded, but not in its place yet
+        self._store_remains = StoreRemains(context)
         self._deleted_uploads: set[str] = set()
         self._uploads_at = -inf
 
@@ -161,6 +163,7 @@ class VolumeNode:
                     is_checked = True
                 due_at = await replica_files.discard_expired(self.context)
                 await self._delete_leftovers()
+                await self._store_remains.tidy()
                 if self.context.core.ledger.is_leader:
                     await self._delete_stored()
             except (FreecloudError, OSError) as error:
@@ -196,7 +199,10 @@ class VolumeNode:
                 place = attachments.place(app, leftover)
             await attachments.stop(app, partial(_uses, place))
             async with attachments.jobs[app]:
-                await self.context.contents.delete(place)
+                if _was_converted(leftover, self.context.record(app)):
+                    await self.context.contents.delete_plain(place)
+                else:
+                    await self.context.contents.delete(place)
                 await self.context.propose(Tidied(deleted=(leftover,)))
                 async with attachments.locks[app]:
                     known = self.context.core.ledger.state.volumes.folders_on(self.context.me)
@@ -219,6 +225,12 @@ class VolumeNode:
                 {each.operation.upload for each in state.apps.values() if each.operation}
             )
             self._uploads_at = trio.current_time()
+
+
+def _was_converted(leftover: Leftover, record: AppVolumes | None) -> bool:
+    """Return whether a plain folder's content is now the volume in the store, which keeps its mirror."""
+    volume = None if record is None else record.volume(leftover.name)
+    return not leftover.is_replicated and volume is not None and volume.folder == leftover.folder
 
 
 def _uses(place: Place, run: VolumeRun) -> bool:

@@ -1,4 +1,4 @@
-"""Carries out this node's steps in the moves, restores, imports and recoveries of one app's volumes.
+"""Carries out this node's steps in the moves, restores, imports, recoveries and conversions of one app's volumes.
 
 Every step begins with a linearizable read and is safe to repeat, so a restarted node continues where it was.
 """
@@ -97,11 +97,16 @@ class Operations:
         return problem
 
     async def _step(self, record: AppVolumes, operation: VolumeOperation) -> None:
+        if operation.kind is OperationKind.CONVERT:
+            from daemon.apps.volumes.replication.conversion import Conversion
+
+            await Conversion(self._context, record, self._snapshots, self._stop_app).perform()
+            return
         step, is_move = next_step(record, self._context.me), operation.kind is OperationKind.MOVE
         if step is Step.FILL:
             await self._fill(record, operation)
             if operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
-                await self._wait_until_ready(record, is_move)
+                await self._wait_until_ready(record, is_move and record.node != self._context.me)
             await self._context.propose(AdvanceOperation(self._app, operation.id, operation.phase))
             return
         if step is Step.STOP_AND_SAVE:

@@ -14,8 +14,9 @@ from daemon.apps.volumes.context import VolumeContext
 from daemon.base.clock import wall_ms
 from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.disk_watch import is_disk_low, measure
+from scheduler.agent.disk_watch import is_disk_low
 from scheduler.agent.kept.model import KEEP_S, KeptFolder, SetAside, due_to_go
+from scheduler.agent.tree_size import measure
 from scheduler.containers.host import ContainerHost
 from scheduler.volumes.folders import sync_path
 

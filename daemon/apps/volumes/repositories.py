@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import secrets
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 
-from daemon.apps.volumes.rest_server import CheckWrite, Listing, serve_repository
+from daemon.apps.volumes.rest_server import CONFIG, CheckWrite, Listing, serve_repository
 from daemon.base.clock import wall_ms
 from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
-from mesh.errors import MissingError, UsageError
+from mesh.errors import DamagedError, MissingError, UsageError
 from scheduler.volumes.repository import Repository
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
@@ -58,6 +59,30 @@ class Repositories:
         repository = self._repository(repository_id)
         for path in paths:
             await repository.delete(path)
+
+    async def files(self, repository_id: str) -> dict[str, int]:
+        """Return the size of each file of a repository, by its path."""
+        sizes = {}
+        async for page in self._repository(repository_id).objects(""):
+            sizes.update({path: stored.content.size_bytes for path, stored in page})
+        return sizes
+
+    async def check_files(self, repository_id: str, *, known: Collection[str]) -> None:
+        """Read a repository's files other than the known ones. restic names each after the hash of its content.
+
+        Raises:
+            DamagedError: One has another hash.
+        """
+        repository = self._repository(repository_id)
+        for path, size_bytes in (await self.files(repository_id)).items():
+            if path in known or path == CONFIG:
+                continue
+            digest = hashlib.sha256()
+            async with aclosing(repository.chunks(path, size_bytes)) as chunks:
+                async for chunk in chunks:
+                    digest.update(chunk)
+            if digest.hexdigest() != path.rpartition("/")[2]:
+                raise DamagedError("cannot read the snapshot", why=f"the repository's file {path} is damaged")
 
     async def put_upload(self, chunks: AsyncIterable[bytes], *, for_containers: bool = False) -> str:
         """Store an archive of unknown length, and return its random id."""

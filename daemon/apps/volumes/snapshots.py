@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -12,6 +12,7 @@ import trio
 
 from consensus.ledger.features.volume_records import (
     AppVolumes,
+    OperationKind,
     Ownership,
     Phase,
     Reason,
@@ -42,6 +43,8 @@ ATTEMPTS = 3
 RETRY_S = 30.0
 PRUNE_EVERY = 16
 """Snapshots."""
+
+Verify = Callable[[Sequence[SnapshotPart]], Awaitable[None]]
 
 
 class _StoppedInPauseError(ConflictError):
@@ -100,15 +103,18 @@ class Snapshots:
         left_s = interval_s - (wall_ms() - min(each.saved_ms for each in volumes)) / 1000
         return min(now + left_s, self._began + interval_s)  # the leader's clock may be ahead
 
-    async def take(self, reason: Reason, step: tuple[str, Phase] = ("", Phase.SAVING)) -> int:
+    async def take(
+        self, reason: Reason, step: tuple[str, Phase] = ("", Phase.SAVING), verify: Verify | None = None
+    ) -> int:
         """Take a snapshot and return its number, or 0 if no volume is to be saved.
 
         Args:
             step: The operation and the phase that this snapshot completes.
+            verify: Raises if the parts must not be recorded.
         """
         async with self.lock:
             try:
-                number = await self._take_despite_stops(reason, step)
+                number = await self._take_despite_stops(reason, step, verify)
             except (FreecloudError, OSError) as error:
                 self._tried_at, self._failures = trio.current_time(), self._failures + 1
                 if not isinstance(error, ConflictError):
@@ -123,13 +129,13 @@ class Snapshots:
     def forget_failures(self) -> None:
         self._failures, self.problem = 0, ""
 
-    async def _take_despite_stops(self, reason: Reason, step: tuple[str, Phase]) -> int:
+    async def _take_despite_stops(self, reason: Reason, step: tuple[str, Phase], verify: Verify | None) -> int:
         for _ in range(ATTEMPTS - 1):
             try:
-                return await self._take(reason, step)
+                return await self._take(reason, step, verify)
             except _StoppedInPauseError:
                 continue
-        return await self._take(reason, step)
+        return await self._take(reason, step, verify)
 
     @asynccontextmanager
     async def _paused(self) -> AsyncIterator[None]:
@@ -147,10 +153,13 @@ class Snapshots:
                     raise _StoppedInPauseError(f"{self._app} stopped during its snapshot", hint="try again") from error
             raise
 
-    async def _take(self, reason: Reason, step: tuple[str, Phase]) -> int:
+    async def _take(self, reason: Reason, step: tuple[str, Phase], verify: Verify | None) -> int:
         context, app = self._context, self._app
         record, specs = await self._own_record(), context.specs(app)
-        places = await self._present(volumes_to_save(record, specs, reason), reason)
+        volumes = volumes_to_save(record, specs, reason)
+        if step[0] and record.operation is not None and record.operation.kind is OperationKind.CONVERT:
+            volumes = [each for each in record.volumes if each.name in record.operation.names]
+        places = await self._present(volumes, reason)
         if not places and not step[0]:
             return 0
         await context.attachments.collect(app)
@@ -175,6 +184,8 @@ class Snapshots:
             found += [await _part(each, saved[each.name]) for each in chosen]
             read_times.append(read_at)
         parts = tuple(sorted(found, key=lambda part: part.name))
+        if verify is not None:
+            await verify(parts)
         age_ms = round((trio.current_time() - min(read_times, default=read_at)) * 1000)
         return int(
             await context.propose(RecordSnapshot(app, record.repository, record.epoch, reason, parts, age_ms, *step))

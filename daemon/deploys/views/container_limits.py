@@ -6,7 +6,7 @@ from daemon.config.limits import NodeLimits
 from daemon.deploys.components import AppComponents
 from mesh.sizes import manifest_size
 from scheduler.agent.container_launch import limits_of
-from scheduler.agent.disk_watch import ENTRIES_MAX
+from scheduler.agent.tree_size import ENTRIES_MAX
 from scheduler.containers.wrapping import resource_limits
 from scheduler.manifest.container_spec import ANSWER_S, BODY_BYTES, UNLIMITED, Container
 from scheduler.manifest.manifest import MIB, AppKind, Manifest, MemoryUse, show_duration

@@ -19,9 +19,9 @@ from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent import app_tree, replica_files, written_files
 from scheduler.agent.closed_folders import open_up, remove_tree
 from scheduler.agent.context import ReplicaContext
-from scheduler.agent.disk_watch import measure
 from scheduler.agent.kept import layers
 from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.tree_size import measure
 from scheduler.containers.host import ContainerHost
 from scheduler.manifest.manifest import STATIC
 from scheduler.runtimes.messages import ReplicaPlan

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.agent.disk_watch import DiskWatch, measure
+from scheduler.agent.disk_watch import DiskWatch
+from scheduler.agent.tree_size import measure
 from tests.unit.scheduler_runtime.users import closed_to_its_user
 
 
@@ -56,7 +57,7 @@ def test_a_file_that_goes_while_it_is_counted_hides_no_other(tmp_path: Path, mon
         (tmp_path / "brief").unlink()
         return contextlib.nullcontext(found)
 
-    monkeypatch.setattr("scheduler.agent.disk_watch.os.scandir", brief_first)
+    monkeypatch.setattr("scheduler.agent.tree_size.os.scandir", brief_first)
     assert (
         DiskWatch((tmp_path,), limit_bytes=1 << 20).look() == "disk limit exceeded: 4 MiB of disk used, 1 MiB allowed"
     )

@@ -1,0 +1,131 @@
+"""Carries out the steps that put an app's plain folders into a new store.
+
+The store shares the files' inodes, but nothing changes them until the commit: the app is held, and no member starts.
+An abort therefore leaves the folders as they were. After the commit they are leftovers, which the node deletes at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import trio
+from scheduler.volumes.store.importing import link_into_store
+
+from consensus.ledger.features.volume_records import (
+    AdvanceOperation,
+    AppVolumes,
+    Phase,
+    Reason,
+    RecordSnapshot,
+    SnapshotPart,
+    VolumeOperation,
+)
+from daemon.apps.volumes.context import VolumeContext
+from daemon.apps.volumes.snapshots import Snapshots
+from mesh.errors import FailedError
+from scheduler.volumes import place_checks
+from scheduler.volumes.calls import CHILD, call_in_child
+from scheduler.volumes.folders import Place, pending_name
+
+READ_WHILE_STOPPED_BYTES_MAX = 64 << 20
+"""Of a larger final snapshot, only what it has added to the repository is read, so that the stop stays short."""
+
+LINKED_NOTE = ".linked"
+"""Holds the id of the last conversion whose store was completed."""
+
+
+class Conversion:
+    """Performs the phases of a conversion on the volumes' node. Each is safe to repeat.
+
+    Args:
+        stop_app: Stops all of the app's runs on this node, and returns when they have ended.
+    """
+
+    def __init__(
+        self, context: VolumeContext, record: AppVolumes, snapshots: Snapshots, stop_app: Callable[[], Awaitable[None]]
+    ) -> None:
+        assert record.operation is not None
+        self._context = context
+        self._record = record
+        self._operation: VolumeOperation = record.operation
+        self._snapshots = snapshots
+        self._stop_app = stop_app
+        self._folders = context.attachments.folders(record.app)
+        names = self._operation.names
+        self._places = [Place(self._folders, each.name, each.folder) for each in record.volumes if each.name in names]
+
+    async def perform(self) -> None:
+        """Complete the current phase."""
+        app, operation = self._record.app, self._operation
+        has_owners = await self._check_folders()
+        if operation.phase is Phase.SAVING:
+            await self._snapshots.take(Reason.SCHEDULE, (operation.id, operation.phase), self._read_parts)
+        elif operation.phase is Phase.STOPPING:
+            await self._stop_and_save()
+        else:
+            await self._link(has_owners=has_owners)
+            await self._context.propose(AdvanceOperation(app, operation.id, operation.phase, has_owners))
+
+    async def _check_folders(self) -> bool:
+        """Return whether the folders are containers'. The store keeps that form, so all of its users must have it."""
+        await trio.to_thread.run_sync(place_checks.require, self._places)
+        forms = {place.has_owners for place in self._places}
+        forms.update(each.container is not None for each in self._context.users(self._record.app))
+        if len(forms) > 1:
+            why = "the app is changing between a process and a container"
+            raise FailedError(f"cannot replicate the volumes of {self._record.app} yet", why=why)
+        return forms.pop()
+
+    async def _stop_and_save(self) -> None:
+        record, operation, repositories = self._record, self._operation, self._context.repositories
+        if operation.unsaved:  # no run has used the volumes
+            await self._stop_app()
+            place = (record.app, record.repository, record.epoch, Reason.DEPLOY)
+            await self._context.propose(RecordSnapshot(*place, (), 0, operation.id, operation.phase))
+            return
+        before = await repositories.files(record.repository)
+
+        async def verify(parts: Sequence[SnapshotPart]) -> None:
+            changed = [part for part in parts if part != record.latest(part.name)]
+            if sum(part.size_bytes for part in changed) <= READ_WHILE_STOPPED_BYTES_MAX:
+                await self._read_parts(changed)
+            else:
+                await repositories.check_files(record.repository, known=before)
+
+        await self._stop_app()
+        await self._snapshots.take(Reason.DEPLOY, (operation.id, operation.phase), verify)
+
+    async def _read_parts(self, parts: Sequence[SnapshotPart]) -> None:
+        """Have restic read each part to its end, which checks the hash of all of its data."""
+        context = self._context
+        for part in parts:
+            async with (
+                context.repositories.serve(self._record.repository) as repository,
+                context.tools.dump(repository, part.restic_id) as archive,
+            ):
+                async for _ in archive:
+                    pass
+
+    async def _link(self, *, has_owners: bool) -> None:
+        """Build the store, unless it is complete: a commit whose outcome was unknown may have started its primary."""
+        folders, member = self._folders, self._operation.id
+        async with self._snapshots.lock:
+            if await trio.to_thread.run_sync(folders.read_note, LINKED_NOTE) == member:
+                return
+            command, ids = await self._context.contents.mount_settings(folders, CHILD, has_owners=has_owners)
+            entries = await trio.to_thread.run_sync(self._entries)
+            owners = (ids.first_id, ids.id_count, ids.first_group)
+            link = partial(link_into_store, folders.stores / member, member, entries, *owners)
+            await call_in_child(command, link, folders.app)
+            await trio.to_thread.run_sync(folders.write_note, LINKED_NOTE, member)
+
+    def _entries(self) -> dict[str, Path]:
+        """Return the source of each entry in the store's root. Blocks."""
+        entries = {}
+        for place in self._places:
+            entries[place.content.name] = place.content
+            if place.has_owners and place.pending() is not None:
+                entries[pending_name(place.name, place.folder)] = self._folders.pending_note(place.name, place.folder)
+        return entries

@@ -1,0 +1,263 @@
+"""Everything that uses a replicated volume's files, for processes and containers, as root and as an ordinary user."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from bench.meshes import scratch
+from tests.e2e import images
+from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.images import Entry
+from tests.e2e.ordinary_user import OWNER, as_ordinary_user
+from tests.e2e.removed_apps import purge_removed
+from tests.e2e.replicated_volumes import logs_on_failure, require_mounts, wait_for_copies
+from tests.e2e.volume_commands import run_volumes
+from tests.tools.restic import search_path
+from tests.unit.scheduler_runtime.targets import require_own_network
+
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.deadline(900),
+    pytest.mark.skipif(bool(images.missing()), reason=str(images.missing())),
+]
+
+SERVER = "command: exec python -m http.server $PORT --bind 127.0.0.1\n"
+REPLICATED = "volumes: {data: {path: data, replicate: true}}\n"
+IS_REPLICATED = "stat -f -c %t {} | grep -qx 65735546"
+"""The number is the `statfs` type of FUSE."""
+
+MAPPER = """\
+import http.server, mmap, os
+
+with open("data/mapped", "ab+") as file:
+    file.truncate(4096)
+    pages = mmap.mmap(file.fileno(), 4096)
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path.startswith("/set/"):
+            pages[:3] = self.path[5:].encode()
+        self.send_response(200)
+        self.send_header("Content-Length", "3")
+        self.end_headers()
+        self.wfile.write(pages[:3])
+
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
+SEED = {
+    "data": Entry(folder=True, mode=0o2750, owner=999),
+    "data/seed": Entry("from the image\n", 0o640, owner=33),
+}
+FILL = (
+    "cd /data && mkdir -m 700 private && echo one > private/table && mkfifo -m 620 private/queue"
+    " && ln -s private/table link && chown -R 999:998 private && chown -h 65534:5 link"
+)
+LIST = "find /data | sort | xargs stat -c '%N %F %u:%g %a'; cat /data/private/table"
+
+
+class Nodes:
+    """Two nodes of one user, with a folder for that user's files."""
+
+    def __init__(self, mesh, files: Path, owner: int) -> None:
+        self.mesh, self.node, self.files, self._owner = mesh, mesh.nodes[0], files, owner
+
+    def write(self, name: str, files: dict[str, str]) -> Path:
+        (folder := self.files / name).mkdir(exist_ok=True)
+        for path, text in files.items():
+            (folder / path).parent.mkdir(parents=True, exist_ok=True)
+            (folder / path).write_text(text)
+        for path in (folder, *folder.rglob("*")):
+            os.chown(path, self._owner, self._owner)
+        return folder
+
+    def run(self, *words) -> str:
+        done = self.node.run(*map(str, words))
+        assert done.status == 0, done.out + done.err
+        return done.out
+
+    def try_deploy(self, app: str, manifest: str, files=None, *, image=None):
+        folder = self.write(app, {"app.yaml": f"name: {app}\n{manifest}", **(files or {})})
+        if image is None:
+            return self.node.run("deploy", str(folder))
+        images.make_image(self.files / f"{app}-layout", files=image)
+        archive = images.save_archive(self.files / f"{app}-layout", self.files / f"{app}.tar")
+        return self.node.run("deploy", str(folder), "--image-archive", str(archive))
+
+    def deploy(self, app: str, manifest: str, files=None, *, image=None) -> None:
+        done = self.try_deploy(app, manifest, files, image=image)
+        assert done.status == 0, done.out + done.err + self.node.run("apps", "logs", app).out
+
+    def shell(self, app: str, script: str) -> str:
+        """Run a script in the app, again while that is restarting."""
+        return wait_until(script, lambda: [self.run("apps", "exec", app, "--", "sh", "-ec", script)], 120)[0]
+
+    def page(self, app: str, path: str) -> str:
+        def fetch():
+            status, _, body = self.node.get(app, path)
+            assert status == 200, body
+            return [body.decode()]
+
+        return wait_until(f"{app} serves {path}", fetch, 120)[0]
+
+    def volumes(self) -> list[dict]:
+        return self.node.client.get("/v1/volumes")["volumes"]
+
+    def wait_for_copies(self):
+        wait_until("the volumes are converted", lambda: "replication" in self.volumes()[0], 180)
+        return wait_for_copies(self.mesh, 2)
+
+    def hand_over(self, app: str) -> None:
+        standby = self.wait_for_copies()[1]
+        run_volumes(self.node, "move", app, standby.name)
+        assert self.wait_for_copies()[0] is standby
+
+    def wait_for_no_plain_folder(self) -> None:
+        homes = [node.home for node in self.mesh.nodes]
+        patterns = ("volumes/*/data.*", "volumes/*/containers/data.*", "volumes/*/replicated/*")
+        wait_until("no plain folder", lambda: not [path for h in homes for each in patterns for path in h.glob(each)])
+
+
+@pytest.fixture(scope="module", params=["root", "user"])
+def started(request):
+    require_own_network()
+    require_mounts()
+    with scratch() as folder, cluster(folder) as mesh:
+        owner = 0 if request.param == "root" else OWNER
+        (files := folder / "files").mkdir()
+        if owner:
+            shutil.copy(shutil.which("restic", path=search_path()), files)
+            mesh.prefix = as_ordinary_user(folder / "etc", has_fuse=True)
+            mesh.environment |= {"HOME": str(files), "PATH": f"{files}:{os.defpath}:/usr/sbin"}
+        for path in (folder, files):
+            os.chown(path, owner, owner)
+        mesh.start(2)
+        yield Nodes(mesh, files, owner)
+
+
+@pytest.fixture
+def nodes(started):
+    with logs_on_failure(started.mesh):
+        yield started
+    node = started.node
+    for app in node.client.get("/v1/apps")["apps"]:
+        node.run("apps", "rm", app["name"], "--yes")
+    purge_removed(node)
+    for volume in started.volumes():
+        started.run("volumes", "rm", f"{volume['app']}/{volume['name']}", "--yes")
+    wait_until("nothing is left", lambda: not [path for n in started.mesh.nodes for path in n.home.glob("volumes/*")])
+
+
+def test_every_run_of_a_process_app_uses_the_store(nodes):
+    check = IS_REPLICATED.format("data")
+    manifest = SERVER + REPLICATED + f"root: data/site\nrelease_command: {check} && echo release >> data/log\n"
+    manifest += f"cron: [{{name: tick, schedule: '* * * * *', command: '{check} && echo cron > data/cron'}}]\n"
+    manifest += f"processes: {{worker: '{check} && echo worker > data/worker && exec sleep 9999'}}\n"
+    nodes.deploy("web", manifest, {"data/site/index.html": "shipped"})
+    assert nodes.page("web", "/index.html") == "shipped"
+    nodes.shell("web", f"{check}; echo exec > data/site/exec.txt")
+    assert nodes.page("web", "/exec.txt") == "exec\n"
+    nodes.run("apps", "cp", nodes.write("copied", {"note": "cp\n"}) / "note", "web:data/note")
+    expected = "release\nworker\ncp\ncron\n"
+    assert nodes.shell("web", "cd data; cat log worker note cron") == expected
+    nodes.hand_over("web")
+    assert nodes.shell("web", f"{check}; cd data; cat log worker note cron") == expected
+    assert nodes.page("web", "/exec.txt") == "exec\n"
+    nodes.wait_for_no_plain_folder()
+
+
+def test_a_snapshot_has_the_writes_through_a_mapping(nodes):
+    nodes.deploy("web", "command: exec python app.py\n" + REPLICATED, {"app.py": MAPPER})
+    for round_, text in enumerate(("one", "two", "six", "ten")):
+        if round_ == 2:
+            nodes.hand_over("web")
+        nodes.shell("web", "sleep 3")  # the file's ctime is then old enough to be trusted
+        run_volumes(nodes.node, "snapshot", "web")
+        nodes.page("web", f"/set/{text}")
+        run_volumes(nodes.node, "export", "web/data", "-o", archive := nodes.files / "data.tar", "--force")
+        with tarfile.open(archive) as opened:
+            assert opened.extractfile("mapped").read(3) == text.encode()
+
+
+def test_a_volume_is_converted_restored_imported_and_made_plain_again(nodes):
+    plain, archive = "volumes: {data: {path: data, replicate: false}}\n", nodes.files / "data.tar"
+    nodes.deploy("web", SERVER + plain)
+    nodes.shell("web", "echo one > data/a; ln -f data/a data/b; ln -sf a data/link")
+    nodes.deploy("web", SERVER + REPLICATED)
+    nodes.wait_for_copies()
+    nodes.wait_for_no_plain_folder()
+    assert nodes.shell("web", IS_REPLICATED.format("data") + "; echo two >> data/b; cat data/link") == "one\ntwo\n"
+    number = run_volumes(nodes.node, "snapshot", "web")["snapshot"]
+    nodes.shell("web", "echo three > data/a")
+    run_volumes(nodes.node, "export", "web/data", "-o", archive, "--force")
+    run_volumes(nodes.node, "restore", "web", number, "--yes")
+    assert nodes.page("web", "/data/b") == "one\ntwo\n"
+    run_volumes(nodes.node, "import", "web/data", archive, "--yes")
+    nodes.hand_over("web")
+    assert nodes.page("web", "/data/a") == "three\n"
+    nodes.wait_for_no_plain_folder()
+    nodes.deploy("web", SERVER + plain)
+    wait_until("it is plain", lambda: "replication" not in nodes.volumes()[0], 180)
+    assert nodes.shell("web", "! " + IS_REPLICATED.format("data") + " && cat data/a") == "three\n"
+
+
+def test_a_further_volume_is_created_in_the_store_and_keeps_a_replaced_file(nodes):
+    nodes.deploy("web", SERVER + REPLICATED)
+    nodes.wait_for_copies()
+    volumes = "volumes: {data: {path: data, replicate: true}, settings: {file: settings.txt, replicate: true}}\n"
+    nodes.deploy("web", SERVER + volumes, {"settings.txt": "shipped\n"})
+    assert nodes.shell("web", IS_REPLICATED.format("settings.txt") + "; cat settings.txt") == "shipped\n"
+    nodes.shell("web", "echo replaced > new; mv new settings.txt")
+    stored = 'grep -qx replaced "$FREECLOUD_VOLUME_SETTINGS/settings.txt"'
+    nodes.shell("web", stored)
+    nodes.hand_over("web")
+    assert nodes.page("web", "/settings.txt") == "replaced\n"
+
+
+def test_an_app_has_a_share_beside_its_replicated_volume(nodes):
+    media = nodes.write("media", {"song": "la"})
+    nodes.run("shares", "add", media)
+    nodes.deploy("web", SERVER + REPLICATED + f"folders: {{media: {media}}}\n")
+    nodes.shell("web", "cp media/song data/")
+    assert nodes.page("web", "/data/song") == "la"
+
+
+def test_containers_keep_their_owners_in_the_store(nodes):
+    manifest, archive = "image: test/db\nvolumes: {data: {path: /data, replicate: true}}\n", nodes.files / "data.tar"
+    nodes.deploy("db", manifest, image=SEED)
+    seeded = nodes.shell("db", IS_REPLICATED.format("/data") + "; stat -c '%u %a' /data /data/seed; cat /data/seed")
+    assert seeded == "999 2750\n33 640\nfrom the image\n"
+    expected = nodes.shell("db", f"{FILL}; {LIST}")
+    nodes.deploy("reader", "image: test/reader\nmounts: {/data: 'db/data:ro'}\n", image={})
+    assert nodes.shell("reader", LIST) == expected
+    number = run_volumes(nodes.node, "snapshot", "db")["snapshot"]
+    run_volumes(nodes.node, "export", "db/data", "-o", archive, "--force")
+    for operation in (("restore", "db", number), ("import", "db/data", archive)):
+        nodes.shell("db", "echo two > /data/private/table; chown -R 5 /data")
+        run_volumes(nodes.node, *operation, "--yes")
+        assert nodes.shell("db", LIST) == expected
+    nodes.hand_over("db")
+    assert [nodes.shell(app, LIST) for app in ("db", "reader")] == [expected] * 2
+    wait_until("it is measured", lambda: nodes.volumes()[0]["used_bytes"] > 0, 180)
+    nodes.wait_for_no_plain_folder()
+
+
+def test_a_containers_volume_is_converted_and_refuses_a_process(nodes):
+    manifest = "image: test/db\nvolumes: {data: {path: /data, replicate: %s}}\n"
+    nodes.deploy("db", manifest % "false", image=SEED)
+    expected = nodes.shell("db", f"{FILL}; {LIST}")
+    nodes.deploy("db", manifest % "true", image=SEED)
+    nodes.wait_for_copies()
+    nodes.wait_for_no_plain_folder()
+    assert nodes.shell("db", f"{IS_REPLICATED.format('/data')}; {LIST}") == expected
+    done = nodes.try_deploy("db", SERVER + REPLICATED)
+    assert done.status != 0
+    assert "between a process and a container" in done.out + done.err
+    assert nodes.shell("db", LIST) == expected

@@ -83,6 +83,8 @@ class Options(NamedTuple):
     """For a joiner: create an empty, incomplete store if there is none."""
     silence_s: float = 5.0
     """A stream is closed when nothing has arrived for this long. Heartbeats are sent ten times as often."""
+    scrub_delay_s: float = 600.0
+    """The time until the first scrub."""
 
 
 class FollowerStatus(NamedTuple):
@@ -136,6 +138,21 @@ class Status(NamedTuple):
     waiting_s: float = 0.0
     """The age of the oldest uncommitted frame."""
     followers: tuple[FollowerStatus, ...] = ()
+
+
+def check_successor(old: Duty, new: Duty) -> None:
+    """Refuse a duty that is older than the current one, such as one from a delayed request."""
+    if new.epoch < old.epoch:
+        raise Failure(STALE_EPOCH, f"the duty has epoch {new.epoch}, but the member has seen epoch {old.epoch}")
+    if new.epoch == old.epoch and old.is_cut_off and not new.is_cut_off:
+        raise Failure(STALE_EPOCH, f"the member is cut off in epoch {old.epoch}")
+
+
+def check_stream(duty: Duty, epoch: int) -> None:
+    if duty.is_cut_off:
+        raise Failure(REFUSED, f"the member is cut off in epoch {duty.epoch}")
+    if epoch != duty.epoch:
+        raise Failure(REFUSED, f"the stream is for epoch {epoch}, but the member is in epoch {duty.epoch}")
 
 
 def pack(**fields: Any) -> bytes:

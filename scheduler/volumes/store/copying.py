@@ -78,7 +78,7 @@ class CopySender:
                 break
             yield _CHUNKS, self._store.is_exact, chunks
             after = last_key
-        yield _END, self._store.ring.last.position
+        yield _END, self._store.content_end
 
     def _changed_chunks(self, after: Row) -> tuple[list[Row], Row | None]:
         """Return some changed chunks, each with its checksums if they do not match, and the last key examined."""

@@ -163,6 +163,11 @@ class Store:
         """Whether the content is exactly that of `applied`. After a crash or a copy, parts of it may be ahead."""
         return not self.needs_copy and self.applied.position >= max(self._ahead_through, self.log.state.complete_at)
 
+    @property
+    def content_end(self) -> int:
+        """The last frame whose content the files may hold. Unlike a primary's newest frames, no restart loses it."""
+        return max(self.applied.position, min(self._ahead_through, self.ring.last.position))
+
     def require_whole_copy(self) -> None:
         """Mark the store as incomplete, until a copy has compared or replaced all of it."""
         self.log.save(self.log.state._replace(copy_since=WHOLE))

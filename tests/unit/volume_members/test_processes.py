@@ -1,0 +1,233 @@
+"""Real member processes with FUSE, connected by socket pairs."""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import subprocess
+from contextlib import asynccontextmanager, closing
+
+import pytest
+import trio
+
+from scheduler.runtimes.procfs import boottime
+from scheduler.volumes.member import control
+from scheduler.volumes.member.client import MemberError, MemberProcess
+from scheduler.volumes.store import tables
+from scheduler.volumes.store.store import Store
+from tests.tiers import sized
+from tests.unit.volume_members.group import GROUP, WAIT_S, running_group, wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.root]
+
+MODES = ("wal", "delete")
+
+WRITER = """
+import sqlite3
+database = sqlite3.connect(sys.argv[1], isolation_level=None)
+database.execute(f"PRAGMA journal_mode = {sys.argv[1]}")
+database.execute("PRAGMA synchronous = FULL")
+database.execute("CREATE TABLE IF NOT EXISTS rows (number INTEGER PRIMARY KEY, data)")
+while True:
+    number = database.execute("INSERT INTO rows (data) VALUES (randomblob(abs(random() % 9000)))").lastrowid
+    os.write(1, b"%d\\n" % number)
+"""
+
+CHECKER = """
+import sqlite3
+for name in sys.argv[1:]:
+    database = sqlite3.connect(name)
+    assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+    count, last = database.execute("SELECT count(*), max(number) FROM rows").fetchone()
+    assert count == last
+    print(count)
+"""
+
+BULK = """
+with open(sys.argv[1], "wb") as file:
+    for _ in range(int(sys.argv[2])):
+        file.write(os.urandom(1 << 20))
+    file.flush()
+    os.fsync(file.fileno())
+"""
+
+
+class Writers:
+    """One SQLite program in each journal mode, and the last commit that each has reported."""
+
+    def __init__(self):
+        self.committed = dict.fromkeys(MODES, 0)
+        self._changed = trio.Event()
+
+    async def _write(self, group, mode, task_status):
+        command = group.command(WRITER, mode)
+        process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        task_status.started(process)
+        async with process.stdout:
+            try:
+                async for lines in process.stdout:
+                    self.committed[mode] = int(lines.split()[-1])
+                    self._changed.set()
+            finally:
+                process.kill()
+        await process.wait()
+
+    @asynccontextmanager
+    async def running(self, group):
+        async with trio.open_nursery() as nursery:
+            processes = [await nursery.start(self._write, group, mode) for mode in MODES]
+            await self.wait_for_commits(3)
+            yield
+            for process in processes:
+                process.kill()
+
+    async def wait_for_commits(self, count):
+        goals = {mode: number + count for mode, number in self.committed.items()}
+        with trio.fail_after(WAIT_S):
+            while any(self.committed[mode] < goals[mode] for mode in MODES):
+                await self._changed.wait()
+                self._changed = trio.Event()
+
+    async def check(self, group):
+        found = dict(zip(MODES, map(int, (await group.run(CHECKER, *MODES)).split()), strict=True))
+        assert all(found[mode] >= self.committed[mode] for mode in MODES), (found, self.committed)
+
+
+def contents(path):
+    """Return the rows that must be equal on all members, and the data of each chunk."""
+    with closing(Store.open(path, GROUP)) as store:
+        assert store.is_exact
+        rows = [
+            row[: len(table.key) + len(table.shared)]
+            for table in (tables.INODES, tables.NAMES, tables.CHUNKS, tables.HISTORY)
+            for row in store.meta.rows(table, (), 1 << 30)
+        ]
+        chunks = store.meta.rows(tables.CHUNKS, (), 1 << 30)
+        return rows, [hash(store.content.read_chunk(*row[:2]).rstrip(b"\0")) for row in chunks]
+
+
+async def assert_equal_stores(group):
+    await group.stop_all()
+    first, *others = (contents(group.folder / name) for name in (group.primary_id, *group.standbys))
+    assert first[1] and all(each == first for each in others)
+
+
+async def run_round(group, writers, fault, chance):
+    standby = chance.choice(group.standbys)
+    async with writers.running(group):
+        await trio.sleep(chance.random() / 20)
+        if fault == "standby":
+            await group.kill(standby)
+            await writers.wait_for_commits(5)
+            await group.start(standby)
+            await group.connect(standby)
+        elif fault == "paused standby":
+            os.kill(group.processes[standby].pid, signal.SIGSTOP)
+            await writers.wait_for_commits(20)
+            await group.kill(group.primary_id)
+            os.kill(group.processes[standby].pid, signal.SIGCONT)
+        elif fault == "deposed":
+            old = await group.fail_over()
+        elif fault.startswith("all"):
+            for name in chance.sample("abc", 3):
+                await group.kill(name)
+        else:
+            await group.kill(group.primary_id)
+    if fault in ("failover", "paused standby", "all, failover"):
+        old = await group.fail_over()
+    elif fault in ("restart", "all"):
+        await group.next_epoch()
+    await writers.check(group)
+    if len(group.standbys) == 1:
+        await group.admit(old)
+
+
+FAULTS = ("standby", "failover", "restart", "paused standby", "deposed", "all", "all, failover")
+
+
+@pytest.mark.nightly_except("few")
+@pytest.mark.parametrize("faults", [FAULTS[:3], FAULTS * sized(4, full=30)], ids=["few", "many"])
+async def test_sqlite_keeps_every_commit_while_members_are_killed(tmp_path, faults):
+    chance, writers = random.Random(), Writers()
+    async with running_group(tmp_path) as group:
+        await group.admit("b", "c")
+        for fault in faults:
+            await run_round(group, writers, fault, chance)
+        await assert_equal_stores(group)
+
+
+@pytest.mark.nightly
+async def test_a_standby_that_the_ring_has_left_behind_copies_only_the_changes(tmp_path):
+    writers = Writers()
+    async with running_group(tmp_path) as group:
+        await group.next_epoch()
+        await group.run(BULK, "old", 100)
+        async with writers.running(group):
+            await group.admit("b", "c")
+            await group.kill("c")
+            for _ in range(8):
+                await group.run(BULK, "new", 10)
+            await group.start("c")
+            await group.connect("c")
+            copied = []
+
+            def has_caught_up(status):
+                copied.append(status.followers[1].copied_bytes)
+                return status.followers[1].is_caught_up
+
+            await wait_for(group.primary, has_caught_up)
+        assert 0 < max(copied) < 60 << 20
+        await assert_equal_stores(group)
+
+
+@pytest.mark.nightly
+async def test_a_primary_outlives_its_daemon_until_the_lease_ends(tmp_path):
+    async with running_group(tmp_path) as group:
+        await group.admit("b")
+        pid = group.primary.pid
+        for name in "ab":
+            group.processes.pop(name).close()
+        assert await MemberProcess.adopt(tmp_path / "b") is None
+        group.processes["a"] = primary = await MemberProcess.adopt(tmp_path / "a")
+        assert primary.pid == pid and primary.first_status.is_mounted
+        with pytest.raises(MemberError, match="no answer"):
+            await primary.barrier(0.3)
+        await group.start("b")
+        await group.connect("b")
+        await primary.barrier(WAIT_S)
+        directory = os.open(group.root, os.O_RDONLY)
+        await primary.renew(boottime() + 0.1)
+        assert (await primary.wait_exit()).cause == control.LEASE_ENDED
+        with pytest.raises(OSError, match="not connected"):
+            os.mkdir("late", dir_fd=directory)
+        os.close(directory)
+
+
+@pytest.mark.nightly
+async def test_a_start_is_refused_with_its_cause(tmp_path):
+    async def cause_of_start(name):
+        with pytest.raises(MemberError) as refusal:
+            await group.start(name)
+        return refusal.value.cause
+
+    async with running_group(tmp_path) as group:
+        await group.next_epoch()
+        assert await cause_of_start("a") == control.LOCKED
+        assert await cause_of_start("b") == control.MISSING
+        await group.kill("a")
+        assert await cause_of_start("a") == control.STALE_EPOCH
+        group.epoch += 1
+        group.point.rmdir()
+        assert (await (await group.start("a")).wait_exit()).cause == control.NO_MOUNT
+
+
+@pytest.mark.nightly
+async def test_sigterm_commits_the_unsynced_writes(tmp_path):
+    async with running_group(tmp_path) as group:
+        await group.admit("b")
+        (group.root / "note").write_text("unsynced")
+        os.kill(group.primary.pid, signal.SIGTERM)
+        assert await group.primary.wait_exit() is None
+        await group.fail_over()
+        assert (group.root / "note").read_text() == "unsynced"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.ledger.features.volume_records import AddVolume, AppVolumes, Leftover, Volume, for_volumes
+from consensus.ledger.features.volume_records import AddVolume, AppVolumes, Leftover, SetOwners, Volume, for_volumes
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FailedError, FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
@@ -44,6 +44,7 @@ from scheduler.volumes.tools.model import SeenFolder
 
 LEDGER_S = 5.0
 CHECK_EVERY_S = 1.0
+MOUNT_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +115,20 @@ class Attachments:
         """Return the folder of a volume or a leftover. It raises as `folders` does."""
         return Place(self.folders(app, in_store=volume.is_replicated), volume.name, volume.folder)
 
+    async def wait_for_store(self, app: str) -> None:
+        """Wait a while for the primary of an app with replicated volumes on this node, as after a promotion."""
+        wait = self._waiter()
+        with trio.move_on_after(MOUNT_S):
+            while self.lacks_store(app):
+                await wait(inf)
+
+    def lacks_store(self, app: str) -> bool:
+        """Return whether this node is to mount the app's store, and has not."""
+        record = self._record(app)
+        if record is None or record.replication is None or record.node != self._me:
+            return False
+        return self.mounts.store(app, record) is None
+
     def was_paused(self, app: str, since: float) -> bool:
         return self._paused_until.get(app, -inf) >= since
 
@@ -168,6 +183,8 @@ class Attachments:
             return None
         if self._is_left_to_replica(request):
             return None
+        if await self._changes_store_form(request):
+            return None
         is_first = self._record(app) is None
         for name in self._new(plan):
             record = self._record(app)
@@ -183,10 +200,33 @@ class Attachments:
             await trio.to_thread.run_sync(folders.set_fence, index)
         return record if await self._prepare(request, record) else None
 
+    async def _changes_store_form(self, request: AttachRequest) -> bool:
+        """Give the app's store the owners that a run needs. Return whether the run must wait for that."""
+        plan, app = request.plan, request.plan.volume_app
+        record, has_owners = self._record(app), plan.container is not None
+        if record is None or record.replication is None or record.replication.has_owners == has_owners:
+            return False
+        used = [name for name, place in self._places(plan, record).items() if place.mount is not None]
+        new = [spec for spec in plan.volumes if spec.name in self._new(plan) and self._belongs_in_store(plan, spec)]
+        if not used and not new:
+            return False
+        if any(run.replicated for run, _ in await self.live(app)):
+            if request.role == "replica":
+                return True
+            raise _changing_form(plan.app)
+        if record.operation is None and not self.jobs[app].locked():
+            async with self.jobs[app]:
+                request.on_wait()
+                for volume in (each for each in record.volumes if each.is_replicated):
+                    await self._contents.leave_form(self.place(app, volume), is_used=volume.name in used)
+                entry = for_volumes(SetOwners(app, record.replication.primary.id, has_owners))
+                await self._ledger.propose(entry, deadline=trio.current_time() + LEDGER_S)
+                await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
+        return True
+
     async def _prepare(self, request: AttachRequest, record: AppVolumes) -> bool:
         """Convert or seed the folders that need it. Return False if the run must wait, or be admitted again."""
         plan, places = request.plan, self._places(request.plan, record)
-        _refuse_unsupported(plan, places)
         chosen, is_container = list(places.values()), plan.container is not None
         waiting = await call(mount_of(chosen), place_checks.unprepared, chosen, plan.app, is_container=is_container)
         if not waiting:
@@ -195,10 +235,7 @@ class Attachments:
         if any(each.content.name in used and each.has_owners != (plan.container is not None) for each in waiting):
             if request.role == "replica":
                 return False
-            raise FailedError(
-                f"{plan.app} is changing between a process and a container, and both cannot use its volumes at once",
-                hint=f"run `freecloud apps stop {plan.app}`, deploy, and start it again",
-            )
+            raise _changing_form(plan.app)
         if self.jobs[record.app].locked():
             return False
         async with self.jobs[record.app]:
@@ -210,6 +247,9 @@ class Attachments:
     def _places(self, plan: ReplicaPlan, record: AppVolumes) -> dict[str, Place]:
         """Return the folders that a run sees, by volume."""
         names = {spec.name for spec in plan.volumes} if plan.container is None else {m.volume for m in mounts_of(plan)}
+        if merged := [spec.name for spec in plan.volumes if spec.is_merged and _is_replicated(record, spec.name)]:
+            why = "a replicated volume cannot be a `writes` volume"
+            raise FailedError(f"cannot attach volume {merged[0]}", why=why, code=BUILD_FAILED)
         return {each.name: self.place(record.app, each) for each in record.volumes if each.name in names}
 
     def _record(self, app: str) -> AppVolumes | None:
@@ -314,7 +354,8 @@ class Attachments:
             raise UnavailableError(f"volume {name} of {app} was removed")
         spec = next((each for each in plan.volumes if each.name == name), UNNAMED)
         place = Place(self.folders(app, in_store=self._belongs_in_store(plan, spec)), name, secrets.token_hex(8))
-        _refuse_unsupported(plan, {name: place})
+        if place.mount is not None and place.has_owners != (plan.container is not None):
+            raise _changing_form(plan.app)
         may_carry = plan.container is not None and (spec.is_found or app != plan.app)
         if may_carry and request.work is not None and await self._create_from_container(plan, request.work, place):
             return
@@ -513,7 +554,6 @@ class Attachments:
             if plan.container is not None:
                 return
             places = self._places(plan, record)
-            _refuse_unsupported(plan, places)
             await exchange.take_files(work, plan, places)
             await self._refresh(app, [run for run, _ in await self.live(app) if run.role == "replica"])
 
@@ -571,20 +611,15 @@ def _uninterrupted(*places: Place) -> trio.CancelScope:
     return trio.CancelScope(shield=mount_of(places) is None)
 
 
-def _refuse_unsupported(plan: ReplicaPlan, places: Mapping[str, Place]) -> None:
-    """Raise FailedError if a run cannot use one of these folders as long as that is in the store."""
-    app, merged = plan.volume_app, {spec.name for spec in plan.volumes if spec.is_merged}
-    for name, place in places.items():
-        if place.mount is None:
-            continue
-        if name in merged:
-            why = "a replicated volume cannot be a `writes` volume"
-        elif place.has_owners != (plan.container is not None):
-            why = "an app with replicated volumes cannot change between a process and a container"
-        else:
-            continue
-        hint = f"first deploy the previous version of {app} with `replicate: false` on its volumes"
-        raise FailedError(f"cannot attach volume {name}", why=why, hint=hint, code=BUILD_FAILED)
+def _is_replicated(record: AppVolumes, name: str) -> bool:
+    return (volume := record.volume(name)) is not None and volume.is_replicated
+
+
+def _changing_form(app: str) -> FailedError:
+    return FailedError(
+        f"{app} is changing between a process and a container, and both cannot use its volumes at once",
+        hint=f"run `freecloud apps stop {app}`, deploy, and start it again",
+    )
 
 
 def _read_runs(folders: AppFolders) -> dict[str, VolumeRun]:

@@ -231,6 +231,17 @@ class Contents:
             raise FailedError(f"release {plan.release} of {plan.app} has no image for this node's architecture")
         return await self._provide(image)
 
+    async def leave_form(self, place: Place, *, is_used: bool) -> None:
+        """Ready a folder in a store that is about to be mounted for a process instead of containers, or the reverse.
+
+        Args:
+            is_used: The app that needs the other form has this volume.
+        """
+        await call(place.mount, place.set_pending, Pending(is_foreign=True))
+        await self.delete_mirror(place.folders, place.name, place.folder)
+        if place.has_owners and is_used:
+            await self._tools.flatten(await self.job(place.folders, has_owners=True), place.content)
+
     async def _give_to_containers(self, place: Place) -> None:
         host, content = await self._host(), place.content
 

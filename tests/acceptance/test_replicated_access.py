@@ -83,16 +83,12 @@ class Nodes:
         assert done.status == 0, done.out + done.err
         return done.out
 
-    def try_deploy(self, app: str, manifest: str, files=None, *, image=None):
-        folder = self.write(app, {"app.yaml": f"name: {app}\n{manifest}", **(files or {})})
-        if image is None:
-            return self.node.run("deploy", str(folder))
-        images.make_image(self.files / f"{app}-layout", files=image)
-        archive = images.save_archive(self.files / f"{app}-layout", self.files / f"{app}.tar")
-        return self.node.run("deploy", str(folder), "--image-archive", str(archive))
-
     def deploy(self, app: str, manifest: str, files=None, *, image=None) -> None:
-        done = self.try_deploy(app, manifest, files, image=image)
+        words = ["deploy", str(self.write(app, {"app.yaml": f"name: {app}\n{manifest}", **(files or {})}))]
+        if image is not None:
+            images.make_image(layout := self.files / f"{app}-layout", files=image)
+            words += ["--image-archive", str(images.save_archive(layout, self.files / f"{app}.tar"))]
+        done = self.node.run(*words)
         assert done.status == 0, done.out + done.err + self.node.run("apps", "logs", app).out
 
     def shell(self, app: str, script: str) -> str:
@@ -249,7 +245,7 @@ def test_containers_keep_their_owners_in_the_store(nodes):
     nodes.wait_for_no_plain_folder()
 
 
-def test_a_containers_volume_is_converted_and_refuses_a_process(nodes):
+def test_a_containers_volume_is_converted_and_passes_to_a_process_and_back(nodes):
     manifest = "image: test/db\nvolumes: {data: {path: /data, replicate: %s}}\n"
     nodes.deploy("db", manifest % "false", image=SEED)
     expected = nodes.shell("db", f"{FILL}; {LIST}")
@@ -257,7 +253,16 @@ def test_a_containers_volume_is_converted_and_refuses_a_process(nodes):
     nodes.wait_for_copies()
     nodes.wait_for_no_plain_folder()
     assert nodes.shell("db", f"{IS_REPLICATED.format('/data')}; {LIST}") == expected
-    done = nodes.try_deploy("db", SERVER + REPLICATED)
-    assert done.status != 0
-    assert "between a process and a container" in done.out + done.err
+    number = run_volumes(nodes.node, "snapshot", "db")["snapshot"]
+    nodes.deploy("db", SERVER + REPLICATED)
+    nodes.shell("db", IS_REPLICATED.format("data") + "; echo two > data/private/table")
+    of_process = run_volumes(nodes.node, "snapshot", "db")["snapshot"]
+    run_volumes(nodes.node, "restore", "db", number, "--yes")
+    assert nodes.page("db", "/data/private/table") == "one\n"
+    nodes.deploy("db", manifest % "true", image=SEED)
+    owned = "stat -c %u /data /data/private/table; cat /data/private/table"
+    assert nodes.shell("db", owned) == "999\n999\none\n"
+    run_volumes(nodes.node, "restore", "db", of_process, "--yes")
+    assert nodes.shell("db", owned) == "999\n999\ntwo\n"
+    run_volumes(nodes.node, "restore", "db", number, "--yes")
     assert nodes.shell("db", LIST) == expected

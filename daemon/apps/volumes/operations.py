@@ -137,6 +137,7 @@ class Operations:
 
         A folder that is complete is not touched again: a commit whose outcome was unknown may have made it the volume.
         """
+        await self._context.attachments.wait_for_store(self._app)
         for name, source in fill_sources(record).items():
             folders = self._context.attachments.folders(self._app, in_store=record.fills_store(name))
             part = None if operation.kind is OperationKind.IMPORT else fill_part(record, name)
@@ -158,22 +159,17 @@ class Operations:
                 await trio.to_thread.run_sync(folders.set_filled_from, name, operation.id, note)
 
     async def _restore(self, record: AppVolumes, place: Place, part: SnapshotPart, base: str) -> None:
-        context, ownership = self._context, part.ownership
-        has_owners = ownership is not None
-        if _is_for_containers(place, has_owners) != has_owners:
-            why = "it is from before the app changed between a process and a container"
-            hint = "export the snapshot with `freecloud volumes export`, and import that archive"
-            raise FailedError(
-                f"cannot restore the snapshot into the replicated volume {place.name}", why=why, hint=hint
-            )
+        context, has_owners = self._context, _is_for_containers(place, part.ownership is not None)
+        ownership = part.ownership if has_owners else None
         if place.has_owners != has_owners or (place.mount is not None and not await call(place.mount, place.exists)):
             await context.contents.make_empty(place, has_owners=has_owners)
             base = ""
         job = await context.contents.job(place.folders, has_owners=has_owners)
         async with context.repositories.serve(record.repository) as repository:
             await context.tools.restore(job, repository, part.restic_id, place.content, base, ownership)
-        if ownership is not None:
-            await _note_pending(place, has_files=part.restic_id != EMPTY, is_foreign=ownership.is_foreign)
+        if has_owners:
+            is_foreign = ownership is None or ownership.is_foreign
+            await _note_pending(place, has_files=part.restic_id != EMPTY, is_foreign=is_foreign)
 
     async def _unpack(self, record: AppVolumes, place: Place, upload: str) -> None:
         context, before = self._context, record.latest(place.name)

@@ -26,7 +26,7 @@ from daemon.base.clock import wall_ms
 from mesh.backoff import delay_s
 from mesh.errors import ConflictError, FailedError, FreecloudError
 from scheduler.volumes import place_checks
-from scheduler.volumes.calls import call
+from scheduler.volumes.calls import NotMountedError, call
 from scheduler.volumes.folders import Place
 from scheduler.volumes.mounted import mount_of
 from scheduler.volumes.repository import Repository
@@ -69,6 +69,8 @@ class Snapshots:
 
     def due_at(self, record: AppVolumes) -> float:
         """Return the time at which `take_due` has work."""
+        if self._context.attachments.lacks_store(self._app):
+            return inf
         return min(self._scheduled_at(record), inf if self._failures else self._early.due_at(record))
 
     async def take_due(self) -> None:
@@ -112,12 +114,13 @@ class Snapshots:
             step: The operation and the phase that this snapshot completes.
             verify: Raises if the parts must not be recorded.
         """
+        await self._context.attachments.wait_for_store(self._app)
         async with self.lock:
             try:
                 number = await self._take_despite_stops(reason, step, verify)
             except (FreecloudError, OSError) as error:
                 self._tried_at, self._failures = trio.current_time(), self._failures + 1
-                if not isinstance(error, ConflictError):
+                if not isinstance(error, (ConflictError, NotMountedError)):
                     self.problem = f"the last snapshot failed: {error}"
                 raise
             if reason not in (Reason.RESTORE, Reason.CHANGE):  # a restore may leave volumes out

@@ -112,7 +112,7 @@ class RunningPrimary(RunningMember):
             await self._changed.wait_after(self._changed.count)
         self.has_mounted = True
         if not self._needs_other_owners():
-            self._context.attachments.mounts.set(self._app, self.process.pid)
+            self._context.attachments.mounts.set(self._app, self.process.pid, has_owners=self._has_owners)
             self._context.core.change_signal.notify()
         await trio.sleep_forever()
 

@@ -5,9 +5,10 @@ import { userEvent } from "@testing-library/user-event";
 import { afterEach, expect, it, vi } from "vitest";
 
 import { api } from "@/api/client";
+import { VolumesEditor } from "@/screens/apps/settings/VolumesEditor";
 import { RestoreDialog } from "@/screens/apps/VolumeDialogs";
 import { VolumesCard, whyBlocked } from "@/screens/apps/VolumesTab";
-import type { Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
+import type { Volume, VolumeCopy, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
 afterEach(() => {
   cleanup();
@@ -71,6 +72,33 @@ it("explains why a volume cannot be used", () => {
   const moving = listing({}, { operations: [{ ...operation, started_at: EARLIER } as VolumeOperation] });
   expect(textOf(moving)).toContain("Moving data to n2Started automatically 5 min ago. It is copying");
   expect(whyBlocked(moving)).toContain("in progress");
+});
+
+it("shows the stores of a replicated volume, and those that were kept", () => {
+  const standby = { node: "n2", role: "standby", state: "streaming", problem: "", lag_frames: 3, round_trip_ms: 2 };
+  const copies = [
+    { ...standby, node: "n1", role: "primary", state: "serving", lag_frames: null, round_trip_ms: null },
+    standby,
+    { ...standby, node: "n3", state: "failed", problem: "bad checksum", lag_frames: null },
+  ] as VolumeCopy[];
+  const replication = { summary: "there is no failover", can_fail_over: false, copies, disk_bytes: 3 << 20 };
+  const kept = { app: "notes", id: "cd", node: "n4", node_up: true, since: EARLIER, reason: "a recovery left it" };
+  const text = textOf(listing({ replication }, { kept_stores: [kept] }));
+  expect(text).toContain("In useReplicated");
+  expect(text).toMatch(/No failover.*here is no failover.*3 MiB/s);
+  expect(text).toMatch(/n2StandbyStreaming3 frames2 ms.*n3StandbyFailedbad checksum/);
+  expect(text).toContain("freecloud volumes export notes --set-aside cd");
+  expect(textOf(listing({ why_not_replicated: "n1 has no FUSE" }))).toContain("is not replicatedn1 has no FUSE");
+});
+
+it("turns the replication of a volume on, and keeps its other keys", async () => {
+  const onChange = vi.fn();
+  const value = "{data: {path: data, size: 2Gi}, own: {writes: .}}";
+  render(<VolumesEditor app="notes" value={value} initial={value} isContainer={false} onChange={onChange} />);
+  expect(screen.queryByLabelText("Replicate volume own")).toBeNull();
+  await userEvent.click(screen.getByLabelText("Replicate volume data"));
+  const data = { path: "data", size: "2Gi", replicate: "true" };
+  expect(onChange).toHaveBeenCalledWith(JSON.stringify({ data, own: { writes: "." } }));
 });
 
 async function restore(...lines: object[]) {

@@ -16,6 +16,7 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { command } from "@/lib/command";
 import { formatBytes, formatDuration } from "@/lib/format";
 import { NodeLink } from "@/screens/apps/parts";
+import { KeptStoreItem, ReplicationCard } from "@/screens/apps/ReplicationCard";
 import { RestoreDialog, SnapshotDialog } from "@/screens/apps/VolumeDialogs";
 import type { App, SetAsideFolder, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
@@ -30,6 +31,7 @@ const STATES: Record<Volume["state"], [string, Tone]> = {
   restoring: ["Restoring", "accent"],
   importing: ["Importing", "accent"],
   recovering: ["Recovering", "accent"],
+  converting: ["Converting", "accent"],
   "node-down": ["Node down", "danger"],
   problem: ["Problem", "danger"],
 };
@@ -40,6 +42,7 @@ const ACTIONS: Record<VolumeOperation["action"], string> = {
   restore: "Restoring",
   import: "Importing",
   recover: "Recovering",
+  convert: "Converting",
 };
 
 const PHASES: Record<VolumeOperation["phase"], string> = {
@@ -108,6 +111,7 @@ export function whyBlocked({ volumes, operations }: Volumes): string | undefined
 
 export function VolumesCard({ listed }: { listed: Volumes }) {
   const stranded = listed.volumes.find((volume) => volume.state === "node-down");
+  const replication = listed.volumes.find((volume) => volume.replication)?.replication;
   return (
     <>
       {listed.operations.map((operation) => (
@@ -122,12 +126,19 @@ export function VolumesCard({ listed }: { listed: Volumes }) {
       ))}
       {stranded && (
         <Alert tone="danger" title={`The app waits for ${stranded.node}`}>
-          <Code>{command("volumes", "recover", stranded.app)}</Code> continues on another node, without the writes since
-          the last snapshot.
+          <Code>{command("volumes", "recover", stranded.app)}</Code> continues on another node,{" "}
+          {replication ? "and first says what would be lost" : "without the writes since the last snapshot"}.
         </Alert>
       )}
       <Card>
-        <CardHeader title="Volumes" description="A volume is on one node. Only its snapshots are replicated." />
+        <CardHeader
+          title="Volumes"
+          description={
+            replication
+              ? "A replicated volume is served by one node, and copied to its standbys."
+              : "A volume is on one node. Only its snapshots are replicated."
+          }
+        />
         <ul aria-label="Volumes">
           {listed.volumes.map((volume) => (
             <VolumeItem key={volume.name} volume={volume} />
@@ -136,7 +147,11 @@ export function VolumesCard({ listed }: { listed: Volumes }) {
         {listed.set_aside.map((folder) => (
           <SetAsideItem key={`${folder.name}/${folder.id}`} folder={folder} />
         ))}
+        {listed.kept_stores?.map((store) => (
+          <KeptStoreItem key={store.id} store={store} />
+        ))}
       </Card>
+      {replication && <ReplicationCard replication={replication} />}
     </>
   );
 }
@@ -172,6 +187,7 @@ function VolumeItem({ volume }: { volume: Volume }) {
         <Badge dot tone={tone}>
           {label}
         </Badge>
+        {volume.replication && <Badge tone="neutral">Replicated</Badge>}
         <span className="min-w-0 text-[13px] wrap-anywhere text-muted-foreground">
           <Sentence text={volume.detail} />
         </span>
@@ -194,6 +210,11 @@ function VolumeItem({ volume }: { volume: Volume }) {
           ["Snapshots", every ? `Every ${formatDuration(every)}, if it has changed` : "Not scheduled"],
         ]}
       />
+      {volume.why_not_replicated && (
+        <Alert tone="warning" title="This volume is not replicated">
+          <Sentence text={volume.why_not_replicated} />
+        </Alert>
+      )}
     </li>
   );
 }

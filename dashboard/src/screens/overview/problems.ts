@@ -103,6 +103,9 @@ export function alertLink({ code, subject }: Pick<Alert, "code" | "subject">): P
     case "volume-problem":
     case "volume-full":
     case "volume-stuck":
+    case "volume-standby":
+    case "volume-writes":
+    case "volume-store":
     case "snapshot-overdue":
       return appLink(subject.replace(/\/.*/, ""), "/volumes");
     case "cron-failed":

@@ -12,12 +12,14 @@ import { Checkbox, Field, Input, Select } from "@/components/ui/input";
 import { formatBytes } from "@/lib/format";
 import {
   describeVolume,
+  isReplicated,
   type Kind,
   KINDS,
   NO_VOLUMES,
   textOfVolumes,
   type VolumeEntry,
   volumesOf,
+  withReplication,
   withVolume,
 } from "@/screens/apps/settings/volumes";
 
@@ -57,10 +59,20 @@ export function VolumesEditor({ app, value, initial, isContainer, isLocked, inUs
       {volumes.length > 0 && (
         <ul aria-label="Volumes" className="divide-y rounded-lg border">
           {volumes.map((volume) => (
-            <li key={volume.name} className="flex min-h-10 items-center justify-between gap-2 pr-1 pl-3">
-              <span className="wrap-anywhere">
+            <li key={volume.name} className="flex min-h-10 items-center gap-3 pr-2 pl-3">
+              <span className="grow wrap-anywhere">
                 <Code>{volume.name}</Code> keeps {describeVolume(volume)}
               </span>
+              {volume.kind !== "writes" && (
+                <Checkbox
+                  label="Replicate"
+                  aria-label={`Replicate volume ${volume.name}`}
+                  className="shrink-0"
+                  checked={isReplicated(volume)}
+                  disabled={isLocked}
+                  onChange={() => onChange(textOfVolumes(withReplication(volumes, volume.name, !isReplicated(volume))))}
+                />
+              )}
               {!inUse.includes(volume.name) && (
                 <Button
                   variant="ghost"

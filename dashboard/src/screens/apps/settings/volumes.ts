@@ -39,6 +39,17 @@ export function withVolume(volumes: VolumeEntry[], added: Omit<VolumeEntry, "opt
   return [...volumes, { ...added, options: failover ? { failover } : {} }];
 }
 
+export function isReplicated({ options }: VolumeEntry): boolean {
+  return ["true", "yes", "on"].includes(options.replicate?.toLowerCase() ?? "");
+}
+
+/** Turn the replication of one volume on or off. */
+export function withReplication(volumes: VolumeEntry[], name: string, isOn: boolean): VolumeEntry[] {
+  return volumes.map((volume) =>
+    volume.name === name ? { ...volume, options: { ...volume.options, replicate: String(isOn) } } : volume,
+  );
+}
+
 /** Say what a volume keeps. */
 export function describeVolume({ kind, path }: { kind: string; path: string }): string {
   if (kind === "file") return `the file ${path}`;

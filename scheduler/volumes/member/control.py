@@ -201,7 +201,7 @@ def _known(names: tuple[str, ...], fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _plain(value: Any) -> Any:
-    if hasattr(value, "_asdict"):
+    if isinstance(value, Duty | Mount | Options | FollowerStatus | Status):
         return {name: _plain(each) for name, each in value._asdict().items()}
     if isinstance(value, tuple):
         return [_plain(each) for each in value]

@@ -82,6 +82,15 @@ def sync_file_system(folder: os.PathLike[str]) -> None:
         os.close(descriptor)
 
 
+def punch_hole(descriptor: int, offset: int, length: int) -> None:
+    """Make a range of a file read as zeros, and free its blocks.
+
+    Raises:
+        OSError: As fallocate(2). EOPNOTSUPP means that the file system has no holes.
+    """
+    _call("fallocate", descriptor, 3, offset, length)  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE
+
+
 def filter_argument(steps: bytearray) -> bytes:
     """Return the sock_fprog of a BPF filter, which must stay alive until the kernel has read it."""
     place = _ctypes.addressof(_Long.from_buffer(steps))

@@ -194,7 +194,7 @@ class CopyReceiver:
         while offset is not None:
             chunk = offset // CHUNK_BYTES
             if not meta.query("SELECT 1 FROM chunks WHERE inode = ? AND chunk = ?", (inode, chunk)):
-                self._store.content.replace_chunk(inode, chunk, b"")
+                files.clear_chunk(inode, chunk)
             offset = files.next_data(inode, (chunk + 1) * CHUNK_BYTES)
 
     def _write_chunk(

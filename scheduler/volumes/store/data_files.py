@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from mesh.loop.linux_calls import sync_file_system
+from mesh.loop.linux_calls import punch_hole, sync_file_system
 from scheduler.volumes.store.checksums import CHUNK_BYTES
 from scheduler.volumes.store.failures import failure
 
@@ -136,6 +136,16 @@ class DataFiles:
             return
         except OSError as error:
             raise failure(f"cannot truncate {path_of(self.folder, inode)}", error) from error
+
+    def clear_chunk(self, inode: int, chunk: int) -> None:
+        """Make a chunk of an existing file read as zeros."""
+        self.mark_unsynced(inode)
+        try:
+            punch_hole(self._descriptor(inode), chunk * CHUNK_BYTES, CHUNK_BYTES)
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise failure(f"cannot write {path_of(self.folder, inode)}", error) from error
+            self.write(inode, chunk * CHUNK_BYTES, bytes(CHUNK_BYTES))
 
     def remove(self, inode: int) -> None:
         self.mark_unsynced(inode)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from mesh.errors import ConflictError, FreecloudError
 from mesh.loop.linux_calls import sync_file_system
-from scheduler.volumes.store import checksums, log_file, tables
+from scheduler.volumes.store import checksums, tables
 from scheduler.volumes.store.changes import OWNER_MAX, ROOT, TIME_MAX, TIME_MIN, Inode, SetName, SetXattr
 from scheduler.volumes.store.checksums import CHUNK_BYTES
 from scheduler.volumes.store.content import Content
@@ -94,7 +94,7 @@ def link_into_store(
         sync_file_system(path)
     except OSError as error:
         raise failure(f"cannot put {error.filename or 'a volume'!r} into the store {path}", error) from error
-    finish_creation(path, State(group, ring_bytes, log_file.new_tag(), is_linked=True))
+    finish_creation(path, State.new(group, ring_bytes)._replace(is_linked=True))
 
 
 def _remove_attempt(path: Path, group: str) -> None:

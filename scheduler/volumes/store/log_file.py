@@ -33,6 +33,8 @@ class State(NamedTuple):
     ring_bytes: int
     checkpoint_tag: int
     """The tag of the checkpoint's record, to which the ring's first record links."""
+    marker: int
+    """Begins each record since frames were last discarded, so that records can be found behind a damaged one."""
     checkpoint_epoch: int = 0
     checkpoint_position: int = 0
     ring_start: int = 0
@@ -44,6 +46,10 @@ class State(NamedTuple):
     """The end of the last copy. The store is incomplete until it has applied this position."""
     is_linked: bool = False
     """The data files still belong to the plain folders that the store was made from."""
+
+    @classmethod
+    def new(cls, group: str, ring_bytes: int) -> State:
+        return cls(group, ring_bytes, checkpoint_tag=new_tag(), marker=new_tag())
 
     @property
     def checkpoint(self) -> FrameId:

@@ -19,9 +19,11 @@ from scheduler.volumes.store import frames
 from scheduler.volumes.store.frames import FrameHeader, FrameId, Term
 from scheduler.volumes.store.log_file import LogFile, State, new_tag
 
-_FIELDS = struct.Struct("<QQQ")  # link, tag, synced position; then a checksum of these and the frame's header
+_FIELDS = struct.Struct("<QQQQ")  # marker, link, tag, synced position; then a checksum of these and the frame's header
 RECORD_BYTES = _FIELDS.size + 4
 _EMPTY_FRAME_BYTES = frames.HEADER_BYTES + 1
+_WINDOW_BYTES = 256 << 10
+_SEARCHED_BYTES = frames.FRAME_BYTES_MAX + 4 * _WINDOW_BYTES
 _BARRIER_SHARE = 256
 """This fraction of the ring is kept for empty frames. A new primary must commit one before it can free any space."""
 
@@ -56,6 +58,13 @@ class Ring:
         self._tag_base = new_tag()
 
     def _scan(self) -> int:
+        self._follow_chain()
+        synced = self._synced_beyond_end()
+        if synced > self.last.position:
+            self._follow_chain()  # a member may be appending while another process reads
+        return synced if synced > self.last.position else 0
+
+    def _follow_chain(self) -> None:
         limit = self._offsets[0] + self.capacity
         while (record := self._record_at(self._offsets[-1])) is not None and record.link == self._last_tag:
             if record.header.previous != self.last or self._offsets[-1] + RECORD_BYTES + record.header.size > limit:
@@ -63,26 +72,29 @@ class Ring:
             try:
                 frames.verify(self._file.read(self._offsets[-1] + RECORD_BYTES, record.header.size))
             except DamagedError:
-                return self._synced_beyond(record)
+                return
             self._add(record.header, record.tag)
-        return 0
 
-    def _synced_beyond(self, broken: _Record) -> int:
-        """Tell damage from a torn write: return a later position that the following records know as synced, or 0."""
-        offset, record = self._offsets[-1], broken
-        while True:
-            offset += RECORD_BYTES + record.header.size
-            following = self._record_at(offset)
-            if following is None or following.link != record.tag:
-                return record.synced if record.synced > self.last.position else 0
-            record = following
+    def _synced_beyond_end(self) -> int:
+        """Tell damage from a torn write: return the highest position that a record behind the end knows as synced."""
+        marker = self._file.state.marker.to_bytes(8, "little")
+        end = self._offsets[-1]
+        limit = min(end + _SEARCHED_BYTES, self._offsets[0] + self.capacity)
+        synced = 0
+        for start in range(end, limit, _WINDOW_BYTES):
+            window = self._file.read(start, min(_WINDOW_BYTES + len(marker), limit - start))
+            found = -1
+            while (found := window.find(marker, found + 1)) >= 0:
+                if (record := self._record_at(start + found)) is not None:
+                    synced = max(synced, record.synced)
+        return synced
 
     def _record_at(self, offset: int) -> _Record | None:
         data = self._file.read(offset, RECORD_BYTES + frames.HEADER_BYTES)
         fields, header = data[: _FIELDS.size], data[RECORD_BYTES:]
         if data[_FIELDS.size : RECORD_BYTES] != crc32(header, crc32(fields)).to_bytes(4):
             return None
-        link, tag, synced = _FIELDS.unpack(fields)
+        _, link, tag, synced = _FIELDS.unpack(fields)
         return _Record(link, tag, synced, frames.peek(header))
 
     def _add(self, header: FrameHeader, tag: int) -> None:
@@ -144,7 +156,7 @@ class Ring:
             why = f"the frame has {len(frame)} bytes, and {self.free_bytes} are free"
             raise ExhaustedError(f"cannot append to {self._file.path}", why=why)
         tag = self._tag_base + header.position
-        fields = _FIELDS.pack(self._last_tag, tag, self.synced)
+        fields = _FIELDS.pack(self._file.state.marker, self._last_tag, tag, self.synced)
         checksum = crc32(frame[: frames.HEADER_BYTES], crc32(fields))
         self._file.write(self._offsets[-1], b"".join((fields, checksum.to_bytes(4), frame)))
         self._add(header, tag)
@@ -190,6 +202,7 @@ class Ring:
         """Durably discard the frames after a position, which must not precede the checkpoint."""
         assert self._file.state.checkpoint_position <= position <= self.last.position
         last, tag = self._id_and_tag(position)
+        self._file.save(self._file.state._replace(marker=new_tag()))
         with self._sync_lock:
             del self._offsets[: self.first - self._first_indexed()]  # the discarded frames may have overwritten some
             del self._offsets[len(self._offsets) - (self.last.position - position) :]
@@ -213,5 +226,5 @@ class Ring:
     def restart(self, state: State) -> None:
         """Discard all frames and save a state, in one step. The next frame follows that state's checkpoint."""
         with self._sync_lock:
-            self._file.save(state._replace(checkpoint_tag=new_tag(), ring_start=self._offsets[-1]))
+            self._file.save(state._replace(checkpoint_tag=new_tag(), marker=new_tag(), ring_start=self._offsets[-1]))
             self._start_empty()

@@ -79,7 +79,7 @@ class Store:
                 meta.apply(root)
             meta.commit(START)
         copy_since = WHOLE if root is None else None
-        finish_creation(path, State(group, ring_bytes, log_file.new_tag(), copy_since=copy_since))
+        finish_creation(path, State.new(group, ring_bytes)._replace(copy_since=copy_since))
         return cls.open(path, group)
 
     @classmethod

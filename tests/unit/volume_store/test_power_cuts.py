@@ -297,7 +297,6 @@ FLAWS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "unflushed-data": lambda patch: patch.setattr(data_files.Unsynced, "flush", _skip),
     "unflushed-meta": lambda patch: patch.setattr("scheduler.volumes.store.store.sync_path", _skip),
     "unsynced-log": lambda patch: patch.setattr("scheduler.volumes.store.log_file.LogFile.sync", _skip),
-    "unsealed-tail": lambda patch: patch.setattr("scheduler.volumes.store.ring.Ring.seal", lambda ring: ring.sync()),
     "forgotten-truncation": _forget_truncations,
 }
 

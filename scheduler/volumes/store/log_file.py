@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import struct
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
@@ -131,6 +132,9 @@ class LogFile:
         try:
             os.fdatasync(self._descriptor)
         except OSError as error:
+            # The kernel now treats the unwritten pages as clean. The next process must not take them for durable.
+            with suppress(OSError):
+                os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             raise failure(f"cannot sync {self.path}", error) from error
 
     def read(self, offset: int, size: int) -> bytes:

@@ -22,6 +22,8 @@ from scheduler.volumes.store.log_file import LogFile, State, new_tag
 _FIELDS = struct.Struct("<QQQQ")  # marker, link, tag, synced position; then a checksum of these and the frame's header
 RECORD_BYTES = _FIELDS.size + 4
 _EMPTY_FRAME_BYTES = frames.HEADER_BYTES + 1
+_PAGE_BYTES = 4096
+"""A record that enters a page fills it with zeros, because the kernel would read the page to write a part of it."""
 _WINDOW_BYTES = 256 << 10
 _SEARCHED_BYTES = frames.FRAME_BYTES_MAX + 4 * _WINDOW_BYTES
 _BARRIER_SHARE = 256
@@ -112,7 +114,7 @@ class Ring:
     @property
     def first(self) -> int:
         """The oldest position that can be read; `last.position + 1` if there is none."""
-        overwritten = bisect_left(self._offsets, self._offsets[-1] + RECORD_BYTES - self.capacity)
+        overwritten = bisect_left(self._offsets, self._offsets[-1] + _PAGE_BYTES - self.capacity)
         return self._first_indexed() + overwritten
 
     def _first_indexed(self) -> int:
@@ -127,8 +129,8 @@ class Ring:
         return max(0, self._unused_bytes() - self.capacity // _BARRIER_SHARE)
 
     def _unused_bytes(self) -> int:
-        """Leave room for the frame's record, and for the zeros that `seal` writes after it."""
-        return self.capacity - (self._offsets[-1] - self._file.state.ring_start) - 2 * RECORD_BYTES
+        """Leave room for the frame's record, and for the zeros after it."""
+        return self.capacity - (self._offsets[-1] - self._file.state.ring_start) - RECORD_BYTES - _PAGE_BYTES
 
     def has_room(self, size: int) -> bool:
         return size <= (self._unused_bytes() if size <= _EMPTY_FRAME_BYTES else self.free_bytes)
@@ -158,7 +160,9 @@ class Ring:
         tag = self._tag_base + header.position
         fields = _FIELDS.pack(self._file.state.marker, self._last_tag, tag, self.synced)
         checksum = crc32(frame[: frames.HEADER_BYTES], crc32(fields))
-        self._file.write(self._offsets[-1], b"".join((fields, checksum.to_bytes(4), frame)))
+        start, size = self._offsets[-1], RECORD_BYTES + len(frame)
+        padding = -(start + size) % _PAGE_BYTES if size > -start % _PAGE_BYTES else 0
+        self._file.write(start, b"".join((fields, checksum.to_bytes(4), frame, bytes(padding))))
         self._add(header, tag)
 
     def sync(self) -> int:

@@ -15,13 +15,13 @@ from scheduler.volumes.member.primary import Primary
 from scheduler.volumes.member.progress import Progress
 from scheduler.volumes.member.throttle import Throttle
 from tests.sim.members.disk import LIMITS
-from tests.sim.members.world import TICK_S, World
+from tests.sim.members.world import STEPS, TICK_S, World
 from tests.tiers import simulator_seeds, sized
 
 
 def run_with_faults(seed, seconds=60):
     world = World(seed)
-    world.faults_per_s, world.takes_random_steps = world.random.choice((0.5, 1.5)), True
+    world.faults_per_s, world.random_steps = world.random.choice((0.5, 1.5)), STEPS
     world.run(seconds)
     world.settle()
     return world
@@ -152,6 +152,8 @@ def test_an_unsynced_write_reaches_the_standbys_files_promptly():
     world.run(2)
     assert a.files.write(99, b"new", then_sync=False)
     a.wake()
+    world.run(0.25)
+    assert a.storage.last.position == b.status().committed == c.status().committed
     world.run(0.3)
     assert b.platter.files[99] == c.platter.files[99] == b"new"
 
@@ -186,7 +188,7 @@ def test_a_primary_that_has_gone_back_in_time_is_noticed(alone_s):
     backup = a.platter.backup()
     world.run(0.7)
     world.writes_per_tick = 0
-    world.run(0.2)
+    world.run(0.5)
     files, copies = dict(b.platter.files), world.events.copy()
     restore_primary(world, backup)
     world.writes_per_tick = 1
@@ -199,6 +201,32 @@ def test_a_primary_that_has_gone_back_in_time_is_noticed(alone_s):
     assert a.status().is_mounted == bool(alone_s)
     assert b.platter.files == files
     assert world.events["incremental copy"] == copies["incremental copy"]
+
+
+def run_with_restores(seed):
+    """Restore the primary's disk again and again, at times in the middle of a power cut of all members."""
+    world, a, *followers = healthy(seed)
+    world.faults_per_s, world.random_steps, random = 0.5, ("remove",), world.random
+    for _ in range(10):
+        backup = a.platter.backup()
+        world.run(random.choice((0.2, 1, 4)))
+        for node in random.sample(followers, random.randint(0, 2)):
+            node.cut_power()
+        restore_primary(world, backup)
+        if random.random() < 0.5:
+            world.set_standbys([])
+        world.run(3)
+        for node in followers:
+            if node.machine is not None and node.machine.status(world.now).is_newer:
+                world.set_standbys([each for each in world.group.standbys if each != node.id])
+                world.replace_store(node)
+        world.run(2)
+
+
+@pytest.mark.nightly
+def test_no_restore_of_the_primary_mixes_two_histories_in_a_follower():
+    for seed in range(sized(40, full=1000)):
+        run_with_restores(seed)
 
 
 def test_a_copy_without_the_check_of_the_history_mixes_files(monkeypatch):

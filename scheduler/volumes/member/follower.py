@@ -1,5 +1,8 @@
 """The state machine of a standby or a joiner: it stores the primary's frames, and applies those that are committed.
 
+A follower notes on disk that a frame is committed before it applies the frame. After a crash it therefore knows all
+frames whose content its files may hold, and never lets a primary that has gone back in time replace one of them.
+
 The shell calls `advance` after every event, and at `deadline`.
 """
 
@@ -37,10 +40,10 @@ class Follower:
         """
         self._options, self._storage, self._limits = options, storage, limits
         self.duty = Duty(storage.highest_epoch)
-        self.committed = storage.applied
+        self.committed = max(storage.applied, min(storage.noted, storage.synced))
         self.is_stopped = False
         self._is_newer = self._is_stopping = False
-        self._checkpoint_at = inf
+        self._note_at = self._checkpoint_at = inf
         self._copy_writer: int | None = None  # the primary process whose copies are in an incomplete store
         self._forget_stream()
         self.set_duty(duty, now)
@@ -146,7 +149,8 @@ class Follower:
             can_make_room = storage.checkpointed < self.committed
             return not storage.is_full and not (is_crowded and can_make_room) and storage.has_room(size)
         if type(message) is CopyStart:
-            return self._is_log_stable and not storage.is_checkpointing and not storage.is_full
+            is_flushing = storage.is_checkpointing or storage.is_noting
+            return self._is_log_stable and not is_flushing and not storage.is_full
         if type(message) is CopyPart:
             return not storage.is_full
         return type(message) is not Probe or self._is_log_stable
@@ -229,25 +233,37 @@ class Follower:
         if storage.is_installing:
             return
         self._adjust_to_copy()
+        self._note(now)
         self._apply(now)
         if self._is_checkpoint_due(now):
             self._checkpoint_at = inf
             storage.start_checkpoint()
         if self._is_stopping:
-            self.is_stopped = self._is_log_stable and not self._can_apply and not storage.is_checkpointing
+            is_busy = self._can_apply or storage.is_noting or storage.is_checkpointing
+            self.is_stopped = self._is_log_stable and not is_busy
 
     def deadline(self, now: float) -> float:
         """Return the next time at which `advance` has work without an event."""
         if self._can_apply:
             return now
-        return self._checkpoint_at if self._checkpoint_at > now else inf
+        return min((time for time in (self._note_at, self._checkpoint_at) if time > now), default=inf)
+
+    def _note(self, now: float) -> None:
+        storage = self._storage
+        noted, position = max(storage.noted, storage.applied), min(self.committed, storage.synced)
+        if position <= noted or storage.is_noting or storage.needs_copy:
+            return
+        self._note_at = min(self._note_at, now + self._limits.note_delay_s)
+        if now >= self._note_at or self._is_stopping or storage.bytes_after(noted) >= self._limits.frame_bytes:
+            self._note_at = inf
+            storage.start_note(position)
 
     @property
     def _can_apply(self) -> bool:
         storage = self._storage
         if storage.is_full or storage.needs_copy or storage.is_installing:
             return False
-        return storage.applied < min(self.committed, storage.synced)
+        return storage.applied < min(storage.noted, storage.synced)
 
     def _apply(self, now: float) -> None:
         budget = self._limits.apply_bytes
@@ -262,5 +278,5 @@ class Follower:
         if storage.checkpointed == storage.applied:
             return False
         if self._is_stopping:
-            return not self._can_apply
+            return not self._can_apply and not storage.is_noting
         return now >= self._checkpoint_at or storage.bytes_after(storage.checkpointed) >= self._limits.checkpoint_bytes

@@ -22,6 +22,8 @@ class Limits(NamedTuple):
     """Changes wait at either of these limits, which bounds the loss of unsynced writes."""
     notice_delay_s: float = 0.02
     """The news of a commit waits this long for a frame to travel with."""
+    note_delay_s: float = 0.5
+    """A follower notes its committed position after this long, or after `frame_bytes`, and then applies the frames."""
     silence_s: float = 5.0
     checkpoint_s: float = 5.0
     checkpoint_bytes: int = 16 * MIB
@@ -56,6 +58,9 @@ class Storage(Protocol):
     """A follower's disk has no room for more content."""
     synced: int
     checkpointed: int
+    noted: int
+    """A position that the disk records as committed."""
+    is_noting: bool
 
     @property
     def first(self) -> int:
@@ -109,6 +114,8 @@ class Storage(Protocol):
 
     def start_sync(self) -> None: ...
 
+    def start_note(self, position: int) -> None: ...
+
     def apply_next(self) -> int:
         """Apply the next frame of the ring, and return its size."""
 
@@ -119,7 +126,8 @@ class Storage(Protocol):
 
     def open_copy(self, since: int) -> CopySource: ...
 
-    def begin_copy(self, since: int) -> None: ...
+    def begin_copy(self, since: int) -> None:
+        """Prepare to receive a copy, and clear the note, because the copy replaces the log."""
 
     def receive_copy(self, data: bytes) -> None:
         """Take a part of the copy. The last one starts the installation."""

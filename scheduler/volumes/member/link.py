@@ -8,9 +8,10 @@ from math import inf
 from scheduler.runtimes.procfs import boottime
 from scheduler.volumes.member import messages
 from scheduler.volumes.member.follower import Follower
-from scheduler.volumes.member.messages import Message
+from scheduler.volumes.member.messages import ChunkReply, ChunkRequest, Message
 from scheduler.volumes.member.polling import HUNG_UP, READ, WRITE, Poller
 from scheduler.volumes.member.primary import Primary
+from scheduler.volumes.member.repairs import Repairs
 
 BATCH_BYTES = 64 * 1024
 STEP_S = 0.005
@@ -26,9 +27,17 @@ class StreamEnded(Exception):
 class Link:
     """`receive` and `send` raise StreamEnded or ProtocolError, after which the link must be closed."""
 
-    def __init__(self, peer_id: str, stream: socket, machine: Primary | Follower, poller: Poller, silence_s: float):
+    def __init__(
+        self,
+        peer_id: str,
+        stream: socket,
+        machine: Primary | Follower,
+        repairs: Repairs,
+        poller: Poller,
+        silence_s: float,
+    ) -> None:
         self.peer_id, self._socket, self._machine, self._poller = peer_id, stream, machine, poller
-        self._silence_s = silence_s
+        self._repairs, self._silence_s = repairs, silence_s
         self._decoder = messages.Decoder()
         self._events = 0
         self._held: Message | None = None  # the machine could not take it yet
@@ -40,6 +49,7 @@ class Link:
         poller.add(stream.fileno(), self._note_events)
 
     def close(self) -> None:
+        self._repairs.forget(self.peer_id)
         self._poller.remove(self._socket.fileno())
         self._socket.close()
 
@@ -65,7 +75,10 @@ class Link:
             if message is None:
                 self._has_backlog = False
                 return
-            self._held = None if self._machine.receive(self.peer_id, message, now) else message
+            if isinstance(message, ChunkRequest | ChunkReply):
+                self._repairs.receive(self.peer_id, message, now)
+            else:
+                self._held = None if self._machine.receive(self.peer_id, message, now) else message
             if self._held is not None or boottime() - now > STEP_S:
                 return
 
@@ -101,10 +114,13 @@ class Link:
             events |= WRITE
         self._poller.wait_for(self._socket.fileno(), events)
 
+    def _next_message(self, now: float) -> Message | None:
+        return self._repairs.next_message(self.peer_id) or self._machine.next_message(self.peer_id, now)
+
     def _fill(self, now: float) -> None:
         parts, size, started_at = [], 0, boottime()
         self._has_more = False
-        while (message := self._machine.next_message(self.peer_id, now)) is not None:
+        while (message := self._next_message(now)) is not None:
             parts.append(messages.encode(message))
             size += len(parts[-1])
             if size >= BATCH_BYTES or boottime() - started_at > STEP_S:

@@ -7,8 +7,10 @@
     CopyStart, CopyPart...   ->                 if not; another Probe follows
     Diverged                 ->                 if the follower has committed frames that the primary lacks
 
-`Heartbeat` and `Ack` may come at any time. A message is a msgpack array of its kind and its fields. A reader ignores
-further fields, so a new one goes last and has a default.
+`Heartbeat`, `Ack` and the messages of a repair may come at any time.
+
+A message is a msgpack array of its kind and its fields. A reader ignores further fields, so a new one goes last and
+has a default.
 """
 
 from __future__ import annotations
@@ -86,9 +88,34 @@ class Ack(NamedTuple):
     """That of the heartbeat which this answers."""
 
 
-type Message = Probe | Hello | Start | Append | CopyStart | CopyPart | Diverged | Heartbeat | Ack
+class ChunkRequest(NamedTuple):
+    inode: int
+    chunk: int
 
-KINDS: tuple[Any, ...] = (Probe, Hello, Start, Append, CopyStart, CopyPart, Diverged, Heartbeat, Ack)
+
+class ChunkReply(NamedTuple):
+    inode: int
+    chunk: int
+    data: bytes
+
+
+type Message = (
+    Probe | Hello | Start | Append | CopyStart | CopyPart | Diverged | Heartbeat | Ack | ChunkRequest | ChunkReply
+)
+
+KINDS: tuple[Any, ...] = (
+    Probe,
+    Hello,
+    Start,
+    Append,
+    CopyStart,
+    CopyPart,
+    Diverged,
+    Heartbeat,
+    Ack,
+    ChunkRequest,
+    ChunkReply,
+)
 """A message names its kind by the index here, so only append."""
 
 _KIND_NUMBERS = {kind: number for number, kind in enumerate(KINDS)}

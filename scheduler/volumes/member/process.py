@@ -9,7 +9,7 @@ from collections.abc import Callable
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from mesh.errors import ProtocolError
+from mesh.errors import DamagedError, ProtocolError
 from scheduler.runtimes.procfs import boottime
 from scheduler.volumes.member import control
 from scheduler.volumes.member.control import Duty, Failure, Options, Status
@@ -20,6 +20,7 @@ from scheduler.volumes.member.link import Link, StreamEnded
 from scheduler.volumes.member.output import log
 from scheduler.volumes.member.polling import READ, Poller
 from scheduler.volumes.member.primary import Primary
+from scheduler.volumes.member.repairs import Repairs
 from scheduler.volumes.member.scrubbing import Scrubber
 from scheduler.volumes.member.storage import DiskStorage, Worker
 from scheduler.volumes.store.store import Store
@@ -50,6 +51,8 @@ class Process:
         self._links: dict[str, Link] = {}
         self._lease_until = duty.lease_until
         self._scrubber = Scrubber(store, self._primary, now + options.scrub_delay_s)
+        self._repairs = Repairs(store, self._forget_read_error)
+        self._unsendable = ""
         self._space_check_at = now
         self._exit_at = inf
         self.control = ControlSocket(options.store, self._poller, self._handle, self.status)
@@ -81,12 +84,21 @@ class Process:
 
     def status(self) -> Status:
         now = boottime()
-        is_full, damage = self._storage.is_full, self._scrubber.damage
-        if self._files is not None:
-            is_full, damage = self._files.is_full, damage or self._files.damage
+        is_full = self._storage.is_full if self._files is None else self._files.is_full
         stalled_s = max(0.0, now - self._storage.sync_started_at) if self._storage.is_syncing else 0.0
         status = self._machine.status(now)
-        return status._replace(pid=os.getpid(), is_full=is_full, damage=damage, stalled_s=stalled_s)
+        return status._replace(pid=os.getpid(), is_full=is_full, damage=self._damage(), stalled_s=stalled_s)
+
+    def _forget_read_error(self) -> None:
+        log("repaired all damaged chunks")
+        if self._files is not None:
+            self._files.damage = ""
+
+    def _damage(self) -> str:
+        """Describe the damage that no other member has repaired."""
+        if damage := self._scrubber.damage or self._unsendable or self._repairs.damage():
+            return damage
+        return self._files.damage if self._files is not None and not self._storage.store.content.damaged else ""
 
     def run(self) -> None:
         """Run until a clean stop. Any exception must end the process."""
@@ -113,6 +125,8 @@ class Process:
         self._use_links(Link.receive, now)
         if now >= self._scrubber.deadline:
             self._scrubber.step(now)
+        if self._storage.store.content.damaged:
+            self._repairs.request(self._links, now)
         self._machine.advance(now)
         if self._files is None and self._primary is not None and self._primary.wants_files:
             self._mount(self._primary)
@@ -158,9 +172,17 @@ class Process:
             try:
                 action(link, now)
             except (StreamEnded, ProtocolError) as error:
-                log(f"the stream of member {link.peer_id} has ended: {error}")
-                self._machine.disconnect(link.peer_id)
-                self._links.pop(link.peer_id).close()
+                self._end_link(link, error)
+            except DamagedError as error:
+                if action is not Link.send:
+                    raise
+                self._unsendable = str(error)  # sending only reads, so the app can go on with the rest of the store
+                self._end_link(link, error)
+
+    def _end_link(self, link: Link, reason: Exception) -> None:
+        log(f"the stream of member {link.peer_id} has ended: {reason}")
+        self._machine.disconnect(link.peer_id)
+        self._links.pop(link.peer_id).close()
 
     def _close_dropped_links(self) -> None:
         for peer_id in list(self._links):
@@ -197,7 +219,9 @@ class Process:
         if peer_id in self._links:
             self._links.pop(peer_id).close()
         self._close_dropped_links()
-        self._links[peer_id] = Link(peer_id, stream, self._machine, self._poller, self._options.silence_s)
+        self._links[peer_id] = Link(
+            peer_id, stream, self._machine, self._repairs, self._poller, self._options.silence_s
+        )
 
     def _set_duty(self, duty: Duty) -> Condition:
         machine = self._machine

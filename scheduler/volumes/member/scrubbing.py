@@ -24,9 +24,7 @@ class Scrubber:
 
     @property
     def damage(self) -> str:
-        if chunks := self._store.content.damaged:
-            inode, _ = min(chunks)
-            return f"{len(chunks)} chunks have wrong checksums, the first in inode {inode}"
+        """What is wrong with the metadata. Damaged chunks go to `repairs`."""
         return self._damaged_metadata or self._store.difference
 
     def step(self, now: float) -> None:

@@ -1,4 +1,4 @@
-"""Gives the state machines a real store, and runs its flushes in two threads."""
+"""Gives the state machines a real store, and runs its flushes in threads."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from _queue import SimpleQueue
 from collections.abc import Callable, Sequence
 
 from scheduler.runtimes.procfs import boottime
+from scheduler.volumes.member.commit_note import CommitNote
 from scheduler.volumes.member.interfaces import MIB, CopySource
 from scheduler.volumes.member.messages import WHOLE
 from scheduler.volumes.store.changes import Change
@@ -19,7 +20,6 @@ from scheduler.volumes.store.store import Store
 FOLLOWER_RESERVE_BYTES = 24 * MIB
 """A follower with less free space takes no frames. That leaves enough for a checkpoint."""
 SPACE_CHECK_BYTES = 2 * MIB
-STACK_BYTES = 512 * 1024
 
 
 class Worker:
@@ -31,8 +31,7 @@ class Worker:
         self._prepared: Callable[[], object] | None = None
         self._then: Callable[[], None] | None = None
         self._error: BaseException | None = None
-        _thread.stack_size(STACK_BYTES)
-        _thread.start_new_thread(self._run, ())
+        self._has_thread = False
 
     def prepare(self, job: Callable[[], object], then: Callable[[], None]) -> None:
         assert self._then is None, "one job at a time"
@@ -41,6 +40,9 @@ class Worker:
     def dispatch(self) -> None:
         """Start the prepared job, if there is one."""
         if self._prepared is not None:
+            if not self._has_thread:
+                self._has_thread = True
+                _thread.start_new_thread(self._run, ())
             self._jobs.put(self._prepared)
             self._prepared = None
 
@@ -65,11 +67,13 @@ class Worker:
 
 
 class DiskStorage:
-    """The `Storage` of a member process. The ring has a thread of its own, so that no checkpoint delays a commit."""
+    """The `Storage` of a member process. Each kind of flush has a thread, so that no checkpoint delays a commit."""
 
     def __init__(self, store: Store) -> None:
         self.store, self._ring = store, store.ring
-        self._syncer, self._flusher = self.workers = Worker(), Worker()
+        self._syncer, self._flusher, self._noter = self.workers = Worker(), Worker(), Worker()
+        self._note = CommitNote(store.path)
+        self.noted, self.is_noting = self._note.read(), False
         self.is_syncing = self.is_checkpointing = self.is_installing = self.is_full = False
         self._receiver: CopyReceiver | None = None
         self._unchecked_bytes = 0
@@ -152,6 +156,13 @@ class DiskStorage:
         self.sync_started_at = boottime()
         self._syncer.prepare(self._ring.sync, lambda: self._set_synced(last))
 
+    def start_note(self, position: int) -> None:
+        def finish() -> None:
+            self.noted, self.is_noting = position, False
+
+        self.is_noting = True
+        self._noter.prepare(lambda: self._note.write(position), finish)
+
     def apply_next(self) -> int:
         size = self.bytes_after(self.applied) - self.bytes_after(self.applied + 1)
         self.store.apply_next()
@@ -176,6 +187,8 @@ class DiskStorage:
         return CopySender(self.store, since)
 
     def begin_copy(self, since: int) -> None:
+        self._note.write(0)
+        self.noted = 0
         if since == WHOLE:
             self.store.require_whole_copy()
         self._receiver = CopyReceiver(self.store)

@@ -18,6 +18,7 @@ RING_BYTES = 16_000
 LIMITS = Limits(
     frame_bytes=400,
     uncommitted_bytes=2000,
+    note_delay_s=0.2,
     silence_s=2.0,
     checkpoint_s=1.0,
     checkpoint_bytes=4000,
@@ -72,6 +73,7 @@ class Platter:
     checkpoint: Meta = field(default_factory=Meta)
     ring: list[bytes] = field(default_factory=list)  # the frames after the checkpoint
     synced: int = 0
+    noted: int = 0
     files: dict[int, bytes] = field(default_factory=dict)
     flushed_files: dict[int, bytes] = field(default_factory=dict)
 
@@ -94,7 +96,7 @@ class Storage:
 
     def __init__(self, platter, world):
         self.platter, self.world = platter, world
-        self.is_syncing = self.is_checkpointing = self.is_installing = self.is_full = False
+        self.is_syncing = self.is_checkpointing = self.is_installing = self.is_noting = self.is_full = False
         self.jobs = []  # of (time, function)
         self.incoming = None
         self.open_copies = 0
@@ -126,6 +128,7 @@ class Storage:
         return bool(due)
 
     synced = property(lambda self: self.platter.synced)
+    noted = property(lambda self: self.platter.noted)
     checkpointed = property(lambda self: self.platter.checkpoint.applied.position)
     applied = property(lambda self: self.meta.applied.position)
     first = property(lambda self: self.checkpointed + 1 - len(self.older))
@@ -161,8 +164,7 @@ class Storage:
         return self.used + size <= RING_BYTES
 
     def bytes_after(self, position):
-        assert position == self.checkpointed
-        return self.used
+        return self.used - sum(map(len, self.platter.ring[: position - self.checkpointed]))
 
     def append(self, frame):
         header = frames.peek(frame)
@@ -197,6 +199,15 @@ class Storage:
         assert not self.is_syncing
         last, self.is_syncing = self.last, True
         self._later(self.world.flush_seconds(), lambda: self._set_synced(last))
+
+    def start_note(self, position):
+        assert not self.is_noting
+        self.is_noting = True
+
+        def finish():
+            self.platter.noted, self.is_noting = position, False
+
+        self._later(self.world.flush_seconds(), finish)
 
     def apply_next(self):
         position = self.applied + 1
@@ -237,8 +248,8 @@ class Storage:
         return CopySource(self, since)
 
     def begin_copy(self, since):
-        assert since <= self.copy_since and not self.is_checkpointing and not self.is_syncing
-        self.platter.copy_since, self.incoming = since, Meta()
+        assert since <= self.copy_since and not self.is_checkpointing and not self.is_syncing and not self.is_noting
+        self.platter.copy_since, self.platter.noted, self.incoming = since, 0, Meta()
 
     def receive_copy(self, data):
         kind, *fields = msgpack.unpackb(data, strict_map_key=False)

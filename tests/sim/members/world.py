@@ -20,6 +20,7 @@ from tests.sim.members.node import Node, Pipe
 
 TICK_S = 0.01
 DAEMON_TICKS = 5
+STEPS = ("fail over", "fail over", "fail over", "hand over", "remove", "replace")
 
 
 class Group(NamedTuple):
@@ -41,8 +42,7 @@ class World:
         self.nodes["a"].platter = Platter.converted()
         self.group = Group()
         self.faults_per_s = 0.0
-        self.takes_random_steps = False
-        self.admits_joiners = True
+        self.random_steps = ()
         self.writes_per_tick, self.sync_share, self.file_count = 0.3, 0.5, 30
         self.may_fork = False
         """A disk was restored, so syncs may be lost and histories may differ. They still must not mix."""
@@ -81,7 +81,7 @@ class World:
 
     def settle(self, limit_s=60):
         """End the faults, and check that the app goes on and that all three stores become equal."""
-        self.faults_per_s, self.takes_random_steps, self.admits_joiners = 0.0, False, True
+        self.faults_per_s, self.random_steps = 0.0, ()
         self.writes_per_tick, self.sync_share = 0.3, 0.5
         for node in self.nodes.values():
             node.bytes_per_s = 1e6
@@ -227,13 +227,13 @@ class World:
         if status is not None and status.role == control.PRIMARY and status.epoch == group.epoch:
             self.group = group._replace(in_sync=status.barrier_epoch == group.epoch or group.in_sync)
             ready = [each.id for each in status.followers if each.is_caught_up and each.id not in group.standbys]
-            if ready and self.admits_joiners and self.group.in_sync and self.random.random() < 0.2:
+            if ready and self.group.in_sync and self.random.random() < 0.2:
                 self.set_standbys([*group.standbys, ready[0]])
-        if self.takes_random_steps and self.random.random() < (0.1 if status is None else 0.015):
+        if self.random_steps and self.random.random() < (0.1 if status is None else 0.015):
             self._take_random_step(status)
 
     def _take_random_step(self, status):
-        step = self.random.choice(("fail over", "fail over", "fail over", "hand over", "remove", "replace"))
+        step = self.random.choice(self.random_steps)
         if step == "fail over":
             self.cut_off()
         elif step == "hand over" and status is not None and self.primary.is_primary:

@@ -7,6 +7,7 @@ import random
 import signal
 import subprocess
 from contextlib import asynccontextmanager, closing
+from pathlib import Path
 
 import pytest
 import trio
@@ -15,7 +16,9 @@ from scheduler.runtimes.procfs import boottime
 from scheduler.volumes.member import control
 from scheduler.volumes.member.client import MemberError, MemberProcess
 from scheduler.volumes.store import tables
-from scheduler.volumes.store.store import Store
+from scheduler.volumes.store.changes import ROOT, SetName
+from scheduler.volumes.store.data_files import path_of
+from scheduler.volumes.store.store import DATA, Store
 from tests.tiers import sized
 from tests.unit.volume_members.group import GROUP, WAIT_S, running_group, wait_for
 
@@ -231,3 +234,48 @@ async def test_sigterm_commits_the_unsynced_writes(tmp_path):
         assert await group.primary.wait_exit() is None
         await group.fail_over()
         assert (group.root / "note").read_text() == "unsynced"
+
+
+def damage(store, inode, offset):
+    with Path(path_of(store / DATA, inode)).open("r+b") as file:
+        file.seek(offset)
+        file.write(b"rot")
+
+
+@pytest.mark.nightly
+async def test_members_repair_each_other_and_report_what_they_cannot(tmp_path):
+    async with running_group(tmp_path, scrub_delay_s=0.0) as group:
+        await group.admit("b")
+        await group.run(BULK, "file", 1)
+        content, inode = (group.root / "file").read_bytes(), (group.root / "file").stat().st_ino
+        await group.stop_all()
+        damage(tmp_path / "a", inode, 100)
+        damage(tmp_path / "b", inode, 5000)
+        damage(tmp_path / "b", inode, 500_000)
+        await group.next_epoch()
+        for name in "ab":
+            stored = trio.Path(path_of(tmp_path / name / DATA, inode))
+            with trio.fail_after(WAIT_S):
+                while await stored.read_bytes() != content:
+                    assert not (await group.processes[name].status()).damage
+                    await trio.sleep(0.05)
+        await assert_equal_stores(group)
+        for name in "ab":
+            damage(tmp_path / name, inode, 100)
+        await group.next_epoch()
+        for process in group.processes.values():
+            await wait_for(process, lambda status: f"inode {inode} is damaged" in status.damage)
+
+
+@pytest.mark.nightly
+async def test_the_comparison_finds_a_follower_that_differs_with_valid_checksums(tmp_path):
+    async with running_group(tmp_path, scrub_delay_s=0.0) as group:
+        await group.admit("b", "c")
+        await group.run(BULK, "file", 1)
+        await group.stop_all()
+        with closing(Store.open(tmp_path / "b", GROUP)) as store:
+            store.meta.apply(SetName(ROOT, b"stray", ROOT))
+            store.checkpoint()
+        await group.next_epoch()
+        await wait_for(group.processes["b"], lambda status: "names differs" in status.damage)
+        assert not (await group.processes["c"].status()).damage

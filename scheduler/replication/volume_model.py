@@ -30,7 +30,9 @@ class StoreReport:
     is_newer: bool = False  # it has a committed frame that the primary contradicts or lacks
     has_failed: bool = False  # a primary that could not start again, or whose disk hangs
     has_runs: bool = False  # a run of the app on this node has not ended
-    stalled: tuple[str, ...] = ()  # on a primary: the members that have acknowledged nothing for a second although frames wait
+    stalled: tuple[
+        str, ...
+    ] = ()  # on a primary: the members that have acknowledged nothing for a second although frames wait
     damaged: tuple[str, ...] = ()  # the members in whose stores it found wrong checksums
     problem: str = ""  # its last failure, until it has recovered
 

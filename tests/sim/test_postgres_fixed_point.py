@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from consensus.ledger.features.replica_sets import CHAIN_MAX, Step
 from consensus.ledger.ledger_entries import RemoveMember
 from consensus.ledger.records import UNTIL_RESTARTED
-from scheduler.postgres.planner import REPLACE_SPARE_S
 from scheduler.replication.model import hosts_of
+from scheduler.replication.observations import REPLACE_SPARE_S
 from tests.sim.postgres import TICK_S, World
 from tests.tiers import sized
 

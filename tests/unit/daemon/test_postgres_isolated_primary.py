@@ -10,7 +10,7 @@ from consensus.raft.messages import configuration_of
 from daemon.postgres.isolation import wait_for_isolation
 from daemon.replication.polling import POLL_EVERY_S
 from mesh.errors import UnavailableError
-from scheduler.postgres.star import PRIMARY_SILENT_S
+from scheduler.replication.failover import PRIMARY_SILENT_S
 
 pytestmark = pytest.mark.autojump
 

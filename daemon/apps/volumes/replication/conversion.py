@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 
 import trio
-from scheduler.volumes.store.importing import link_into_store
 
 from consensus.ledger.features.volume_records import (
     AdvanceOperation,
@@ -28,6 +27,7 @@ from mesh.errors import FailedError
 from scheduler.volumes import place_checks
 from scheduler.volumes.calls import CHILD, call_in_child
 from scheduler.volumes.folders import Place, pending_name
+from scheduler.volumes.store.importing import link_into_store
 
 READ_WHILE_STOPPED_BYTES_MAX = 64 << 20
 """Of a larger final snapshot, only what it has added to the repository is read, so that the stop stays short."""

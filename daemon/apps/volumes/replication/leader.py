@@ -8,7 +8,6 @@ from functools import partial
 from math import inf
 
 import trio
-from scheduler.replication.volume_planner import VolumePlanner
 
 from consensus.ledger.features.replica_sets import Step
 from consensus.ledger.features.volume_records import AbortOperation, AppVolumes, ChangeMembers, Replication
@@ -25,6 +24,7 @@ from scheduler.planning.placement import landscape_of
 from scheduler.planning.standbys import placement_of
 from scheduler.replication.model import Host, Standing, hosts_of
 from scheduler.replication.volume_model import Placement
+from scheduler.replication.volume_planner import VolumePlanner
 
 PLACE_EVERY_S = 0.5
 """The age at which the placements are computed again, even if the cluster state is the same."""

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from scheduler.volumes.filesystem.lookup_counts import LookupCounts
 from scheduler.volumes.filesystem.space import FILE_BYTES, RESERVE_BYTES, Space
 from scheduler.volumes.filesystem.working_copy import WorkingCopy
-from scheduler.volumes.store.changes import Inode, RemoveName, RemoveXattr, SetLength, SetName, SetXattr, Write
+from scheduler.volumes.store.changes import Inode, RemoveName, RemoveXattr, SetName, SetXattr
 
 NAME_BYTES_MAX = 255
 LINKS_MAX = 65_000
@@ -240,7 +240,7 @@ class Files:
         needed = length if offset == size > 0 else length + FILE_BYTES
         self._claim(needed, RESERVE_BYTES // 2 if is_mapped else 0)
         size, now = max(size, offset + length), time_ns()
-        self._copy.change_content(Write(number, offset, data), length)
+        self._copy.write(number, offset, data)
         self._copy.set_inode(Inode(number, mode, owner, group, links, size, device, accessed, now, now))
 
     def allocate(self, number: int, offset: int, length: int, *, keeps_size: bool) -> None:
@@ -262,7 +262,7 @@ class Files:
             if wanted.size > FILE_BYTES_MAX:
                 raise Refusal(errno.EFBIG)
             if wanted.size < size:
-                self._copy.change_content(SetLength(number, wanted.size))
+                self._copy.shorten(number, wanted.size)
             size, modified = wanted.size, now
         if wanted.drops_privileges:
             mode = _without_privileges(mode)

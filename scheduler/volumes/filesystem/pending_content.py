@@ -22,6 +22,9 @@ class PendingContent:
             changes = self._changes[change.inode] = deque()
         changes.append(change)
 
+    def replace_newest(self, change: Write) -> None:
+        self._changes[change.inode][-1] = change
+
     def remove_oldest(self, number: int) -> None:
         changes = self._changes[number]
         changes.popleft()

@@ -12,6 +12,7 @@ import mmap
 import os
 import select
 from collections import deque
+from time import monotonic
 from typing import NamedTuple
 
 from mesh.errors import DamagedError
@@ -29,7 +30,8 @@ FRAME_BYTES = 1 << 20
 """No operation starts while this much is pending, so a frame has at most this and one write."""
 
 PARKED_BYTES_MAX = 16 << 20
-REQUESTS_PER_CALL = 64
+SERVE_SECONDS_MAX = 0.005
+LINGER_MS = 1
 REQUEST_BYTES_MAX = WRITE_BYTES_MAX + 4096
 
 
@@ -49,6 +51,8 @@ class FileSystem:
     def __init__(self, store: Store, device: int, owners: Owners, mount_point: str | os.PathLike[str]) -> None:
         """Serve a store that has replayed its log. `device` comes from `mounting.mount(mount_point)`."""
         self._device = device
+        self._poller = select.poll()
+        self._poller.register(device, select.POLLIN)
         self._buffer = memoryview(mmap.mmap(-1, REQUEST_BYTES_MAX, mmap.MAP_PRIVATE))
         self._copy = WorkingCopy(store)
         self._space = Space(store.meta.path)
@@ -56,6 +60,7 @@ class FileSystem:
         self._requests = Requests(self._files, self._copy, self._space, owners, self._invalidate)
         self._waiters: list[int] = []  # the requests that wait for the next frame
         self._frames: deque[Frame] = deque()
+        self._waiter_count = 0  # for all frames
         self._parked: deque[bytes] = deque()
         self._parked_bytes = 0
         self._is_paused = False
@@ -92,18 +97,24 @@ class FileSystem:
         return self._space.is_full
 
     def serve(self) -> None:
-        """Handle the requests that are ready, up to a limit."""
-        for _ in range(REQUESTS_PER_CALL):
-            try:
-                size = os.readinto(self._device, self._buffer)
-            except BlockingIOError:
-                break
-            except OSError as error:
-                raise MountLostError(f"cannot read the mount's requests: {error.strerror}") from error
-            self._dispatch(self._buffer[:size])
-            if self._copy.pending_bytes >= FRAME_BYTES or self._parked_bytes >= PARKED_BYTES_MAX:
+        """Handle requests for a few milliseconds at most, or until a frame is full."""
+        deadline = monotonic() + SERVE_SECONDS_MAX
+        while self._serve_one() and self._copy.pending_bytes < FRAME_BYTES and self.is_reading:
+            # A program's next request usually follows at once, and a turn of the caller's loop costs more than it does.
+            wait_ms = 0 if self._waiter_count or self._parked else LINGER_MS
+            if monotonic() > deadline or not self._poller.poll(wait_ms):
                 break
         self._continue()
+
+    def _serve_one(self) -> bool:
+        try:
+            size = os.readinto(self._device, self._buffer)
+        except BlockingIOError:
+            return False
+        except OSError as error:
+            raise MountLostError(f"cannot read the mount's requests: {error.strerror}") from error
+        self._dispatch(self._buffer[:size])
+        return True
 
     def take_changes(self, position: int) -> list[Change]:
         """Return the whole operations since the last call, which must become the frame at `position`."""
@@ -116,6 +127,7 @@ class FileSystem:
         while self._frames and self._frames[0].position <= position:
             frame = self._frames.popleft()
             self._space.release(frame.claimed_bytes)
+            self._waiter_count -= len(frame.waiters)
             for unique in frame.waiters:
                 self._answer(unique)
         self._copy.committed(position)
@@ -151,13 +163,8 @@ class FileSystem:
             self._files.drop_orphan()
         if self._flusher.error is not None:
             raise MountLostError(f"cannot flush the mount's pages: {self._flusher.error}")
-        if self._flusher.is_finished and not self._parked and not self._has_requests():
+        if self._flusher.is_finished and not self._parked and not self._poller.poll(0):
             self.is_stopped = True
-
-    def _has_requests(self) -> bool:
-        poller = select.poll()
-        poller.register(self._device, select.POLLIN)
-        return bool(poller.poll(0))
 
     def _dispatch(self, request: memoryview, *, was_parked: bool = False) -> None:
         opcode, unique, node, uid, gid = wire.IN_HEADER.unpack_from(request)
@@ -202,10 +209,10 @@ class FileSystem:
             self._answer(unique, result)
 
     def _answer_after_commit(self, unique: int) -> None:
-        if self._copy.pending_bytes:
-            self._waiters.append(unique)
-        elif self._frames:
-            self._frames[-1].waiters.append(unique)
+        if self._copy.pending_bytes or self._frames:
+            waiters = self._waiters if self._copy.pending_bytes else self._frames[-1].waiters
+            waiters.append(unique)
+            self._waiter_count += 1
         else:
             self._answer(unique)
 

@@ -20,6 +20,7 @@ from scheduler.volumes.store.changes import (
 from scheduler.volumes.store.store import Store
 
 CACHED_INODES_MAX = 2048
+MERGED_BYTES_MAX = 64 << 10
 CHANGE_BYTES = 128
 """More than a frame needs for a change, apart from its names and data."""
 
@@ -86,7 +87,20 @@ class WorkingCopy:
         self._changes.append(change)
         self.meta.apply(change)
 
-    def change_content(self, change: Write | SetLength, size: int = 0) -> None:
+    def write(self, number: int, offset: int, data: bytes) -> None:
+        """Write, as part of the previous change if this continues it. Every member then makes one system call less."""
+        last = self._changes[-1] if self._changes else None
+        if type(last) is Write and _continues(last, number, offset, len(data)):
+            self.pending_bytes += len(data)
+            self._changes[-1] = merged = Write(number, last.offset, last.data + data)
+            self._content.replace_newest(merged)
+        else:
+            self._add_content(Write(number, offset, data), len(data))
+
+    def shorten(self, number: int, length: int) -> None:
+        self._add_content(SetLength(number, length), 0)
+
+    def _add_content(self, change: Write | SetLength, size: int) -> None:
         self.pending_bytes += CHANGE_BYTES + size
         self._changes.append(change)
         self._content.add(change)
@@ -111,3 +125,8 @@ class WorkingCopy:
         while self._uncommitted and self._uncommitted[0][0] <= position:
             for number in self._uncommitted.popleft()[1]:
                 self._content.remove_oldest(number)
+
+
+def _continues(write: Write, number: int, offset: int, size: int) -> bool:
+    length = len(write.data)
+    return write.inode == number and write.offset + length == offset and length + size <= MERGED_BYTES_MAX

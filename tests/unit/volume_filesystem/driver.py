@@ -97,7 +97,7 @@ class Driver:
             "position": self.store.applied.position,
             "held_frames": len(self.held),
             "largest_frame": self.largest_frame,
-            "waiters": sum(len(frame.waiters) for frame in files._frames),
+            "waiters": files._waiter_count,
             "parked": len(files._parked),
             "inodes": self.store.meta.query("SELECT count(*) FROM inodes")[0][0],
             "is_reading": files.is_reading,

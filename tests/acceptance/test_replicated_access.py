@@ -11,11 +11,11 @@ import pytest
 
 from bench.meshes import scratch
 from tests.e2e import images
-from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.images import Entry
 from tests.e2e.ordinary_user import OWNER, as_ordinary_user
 from tests.e2e.removed_apps import purge_removed
-from tests.e2e.replicated_volumes import logs_on_failure, require_mounts, wait_for_copies
+from tests.e2e.replicated_volumes import require_mounts, wait_for_copies
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import search_path
 from tests.unit.scheduler_runtime.targets import require_own_network
@@ -140,15 +140,20 @@ def started(request):
 
 @pytest.fixture
 def nodes(started):
-    with logs_on_failure(started.mesh):
-        yield started
+    yield started
     node = started.node
-    for app in node.client.get("/v1/apps")["apps"]:
-        node.run("apps", "rm", app["name"], "--yes")
-    purge_removed(node)
-    for volume in started.volumes():
-        started.run("volumes", "rm", f"{volume['app']}/{volume['name']}", "--yes")
-    wait_until("nothing is left", lambda: not [path for n in started.mesh.nodes for path in n.home.glob("volumes/*")])
+    print(*map(Cluster._log, started.mesh.nodes), sep="\n\n")
+
+    def remove_all() -> bool:
+        for app in node.client.get("/v1/apps")["apps"]:
+            node.run("apps", "rm", app["name"], "--yes")
+        purge_removed(node)
+        for volume in started.volumes():
+            started.run("volumes", "rm", f"{volume['app']}/{volume['name']}", "--yes")
+        assert not [path for each in started.mesh.nodes for path in each.home.glob("volumes/*/*")]
+        return True
+
+    wait_until("nothing is left", remove_all, 120, 1.0)
 
 
 def test_every_run_of_a_process_app_uses_the_store(nodes):

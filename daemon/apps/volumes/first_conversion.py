@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import secrets
+from dataclasses import replace
 
 from consensus.ledger.features.volume_records import BeginOperation, for_volumes
 from daemon.apps.volumes.context import LEDGER_S
@@ -11,6 +12,8 @@ from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from mesh.errors import FreecloudError
+from mesh.names import NodeId
+from scheduler.planning.model import ClusterView
 from scheduler.planning.volumes import concerns_replication
 
 logger = logging.getLogger(__name__)
@@ -24,7 +27,7 @@ async def begin_first_conversion(core: NodeCore, app: str) -> None:
         return
     from scheduler.planning.conversion import first_conversion
 
-    if (operation := first_conversion(view, record, secrets.token_hex(8))) is None:
+    if (operation := first_conversion(_with_own_probe(view, record.node), record, secrets.token_hex(8))) is None:
         return
     try:
         entry = for_volumes(BeginOperation(app, record.epoch, operation))
@@ -32,3 +35,14 @@ async def begin_first_conversion(core: NodeCore, app: str) -> None:
         await core.ledger.read_barrier(deadline=deadline_in(LEDGER_S))
     except FreecloudError as error:
         logger.warning("%s starts on plain folders, which are converted after its rollout: %s", app, error)
+
+
+def _with_own_probe(view: ClusterView, me: NodeId) -> ClusterView:
+    """Add whether this node can mount. After a mesh's first such release, its gossip record says so only later."""
+    from scheduler.volumes.filesystem.probe import why_no_mount
+
+    facts = view.facts(me)
+    if facts.record is None:
+        return view
+    probed = replace(facts, record=replace(facts.record, why_no_mount=why_no_mount()))
+    return replace(view, gossip={**view.gossip, me: probed})

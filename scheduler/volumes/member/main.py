@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 
 from mesh.errors import ConflictError, DamagedError, DiskError, FreecloudError, MissingError, UpgradeNeeded
+from mesh.loop.allocator import use_one_arena
 from scheduler.runtimes.procfs import start_time_of
 from scheduler.volumes.member import control, output
 from scheduler.volumes.member.control import Failure, Options
@@ -42,6 +43,7 @@ def main() -> None:
         os._exit(0)
     os.setsid()
     os.umask(0o077)
+    use_one_arena()
     channel = _socket.socket(fileno=os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     process, owner = None, Connection(channel)

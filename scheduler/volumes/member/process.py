@@ -10,6 +10,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from mesh.errors import DamagedError, ProtocolError
+from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from scheduler.runtimes.procfs import boottime
 from scheduler.volumes.member import control
 from scheduler.volumes.member.control import Duty, Failure, Options, Status
@@ -53,7 +54,8 @@ class Process:
         self._scrubber = Scrubber(store, self._primary, now + options.scrub_delay_s)
         self._repairs = Repairs(store, self._forget_read_error)
         self._unsendable = ""
-        self._space_check_at = now
+        self._trimmer = HeapTrimmer(memory_in_use)
+        self._tick_at = now
         self._exit_at = inf
         self.control = ControlSocket(options.store, self._poller, self._handle, self.status)
         for worker in self._storage.workers:
@@ -119,9 +121,10 @@ class Process:
             raise Failure(
                 control.CRASHED, f"the process was told to end, and could not stop in {UNATTENDED_STOP_S:g} s"
             )
-        if now >= self._space_check_at:
-            self._space_check_at = now + TICK_S
+        if now >= self._tick_at:
+            self._tick_at = now + TICK_S
             self._storage.check_space()
+            self._trimmer.maybe_trim(TICK_S)
         self._use_links(Link.receive, now)
         if now >= self._scrubber.deadline:
             self._scrubber.step(now)

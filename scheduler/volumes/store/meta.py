@@ -53,7 +53,9 @@ class Meta:
     def __init__(self, path: Path, *, is_new: bool = False) -> None:
         self.path = path
         try:
-            address = f"{path.absolute().as_uri()}?mode={'rwc' if is_new else 'rw'}"
+            # `Path.as_uri` imports urllib.request and OpenSSL, which cost each member 9 MB.
+            escaped = "".join(f"%{byte:02x}" for byte in bytes(path.absolute()))
+            address = f"file:{escaped}?mode={'rwc' if is_new else 'rw'}"
             self._connection = sqlite3.connect(address, uri=True, isolation_level=None)
         except sqlite3.Error as error:
             raise failure(f"cannot open {path}", error) from error

@@ -15,6 +15,7 @@ import trio
 from scheduler.runtimes.procfs import boottime
 from scheduler.volumes.member import control
 from scheduler.volumes.member.client import MemberError, MemberProcess
+from scheduler.volumes.member.output import LOG_BYTES_MAX
 from scheduler.volumes.store import tables
 from scheduler.volumes.store.changes import ROOT, SetName
 from scheduler.volumes.store.data_files import path_of
@@ -279,3 +280,17 @@ async def test_the_comparison_finds_a_follower_that_differs_with_valid_checksums
         await group.next_epoch()
         await wait_for(group.processes["b"], lambda status: "names differs" in status.damage)
         assert not (await group.processes["c"].status()).damage
+
+
+@pytest.mark.nightly
+async def test_a_primary_stays_small_and_its_log_is_bounded(tmp_path):
+    async with running_group(tmp_path) as group:
+        await group.admit("b")
+        await group.run(BULK, "file", 30)
+        for number in range(3000):
+            await group.primary.set_duty(group.duty()._replace(joiners=(f"{number:0100}",)))
+        assert (tmp_path / "a" / control.LOG_NAME).stat().st_size < LOG_BYTES_MAX + 1000
+        with trio.fail_after(WAIT_S):
+            pages = trio.Path(f"/proc/{group.primary.pid}/statm")
+            while int((await pages.read_text()).split()[1]) * os.sysconf("SC_PAGE_SIZE") > 25 << 20:
+                await trio.sleep(0.2)

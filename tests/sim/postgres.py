@@ -45,6 +45,7 @@ class World:
     """The log, the leader, the acknowledged commits, a user, and faults."""
 
     has_quorum, pair = True, None
+    node_type, planner_type = Node, Planner
 
     def __init__(self, seed, size, rules=None, *, changes_roles=False, zones=None, level=STAR_LEVEL):
         self.changes_roles = changes_roles
@@ -53,7 +54,7 @@ class World:
         self.acknowledged, self.steps = [], Counter()
         self.read_at, self.given_up = -inf, []  # the commits before a rollback of the primary's disk
         self.promotions, self.lost_folders = set(), []
-        self.nodes = [Node(self, number, zone) for number, zone in enumerate(zones or "z" * size, 1)]
+        self.nodes = [self.node_type(self, number, zone) for number, zone in enumerate(zones or "z" * size, 1)]
         self.script = Script(founder=self.nodes[0].record)
         self.state, self.scripts, self.views = self.script.state, {}, []
         self.script.invite(uses=size)
@@ -61,14 +62,16 @@ class World:
             self.script.say(Admit("t", node.record, ()))
         self.script.say(MarkSeen(tuple(node.id for node in self.nodes)))
         self.raise_level(level)
-        first = self.rng.choice(self.nodes).id
-        assert self.commit(CreateServer(self.new_id(), PLATFORM, FILES, Member(self.new_id(), first)), first)
+        self.create(self.rng.choice(self.nodes))
         self.hosts = hosts_of(self.state)
         self.elect(self.nodes[0])
 
     @property
     def server(self):
         return self.state.postgres.server
+
+    def create(self, node):
+        assert self.commit(CreateServer(self.new_id(), PLATFORM, FILES, Member(self.new_id(), node.id)), node.id)
 
     def raise_level(self, level):
         self.script.say(RaiseFeatureLevel(level))
@@ -106,7 +109,7 @@ class World:
                 if node.is_awake:
                     node.tick()
                 if (process := node.process) is not None and not node.has("frozen"):
-                    node.stream(process) if process.folder.is_standby else node.serve(process)
+                    node.work(process)
             self.lead()
             self.check()
             if self.is_faulty:
@@ -152,6 +155,9 @@ class World:
             script = self.scripts[proposer] = copy(self.script)
             script.session, script.sequence = b"", 0
             script.session = bytes.fromhex(script.say(OpenSession(), proposer=proposer).detail)
+        return self.apply(change, proposer)
+
+    def apply(self, change, proposer):
         step, before = change.step if isinstance(change, ChangeChain) else type(change), self.server
         is_failover = step in (Step.PROMOTE, Step.CUT_OFF) and change.revision == before.revision
         if is_failover and not self.rules.ledger_needs_in_sync:
@@ -165,7 +171,7 @@ class World:
         return is_done
 
     def elect(self, node):
-        self.leader, self.planner, self.plan_at = node, Planner(self.new_id), 0.0
+        self.leader, self.planner, self.plan_at = node, self.planner_type(self.new_id), 0.0
 
     def lease_configuration(self, node):
         return node.raft
@@ -292,6 +298,9 @@ class World:
             if self.hosts[node.id].standing is Standing.STOPPING:
                 self.change_member(node, False)
         self.run(20)
+        self.recover_if_lost()
+
+    def recover_if_lost(self):
         server = self.server
         if self.folder_of(server.primary) is None and not server.in_sync:
             best = next(each for each in (*server.copies, *self.state.postgres.retired) if self.is_complete(each))

@@ -310,6 +310,12 @@ class Node:
         is_agreed = other.duty and other.duty.epoch == other.process.epoch == duty.epoch
         return (other, other.process, duty.epoch) if is_agreed else None
 
+    def work(self, process):
+        if process.folder.is_standby:
+            self.stream(process)
+        else:
+            self.serve(process)
+
     def stream(self, process):
         """Receive some WAL, and acknowledge it."""
         process.upstream = process.upstream or self.open_tunnel()

@@ -24,6 +24,12 @@ NEAR_MS = 10
 FORGET_S = 3600.0
 """The time without a repetition after which a pause stops doubling."""
 
+TRUST_S = 30.0
+"""The time for which having seen the primary work shows that the cluster state is current."""
+
+Sightings = dict[str, tuple[int, float]]
+"""For each app, the epoch and the time at which a leader in this process last saw its primary work."""
+
 INCOMPLETE_END = (0, 1)
 """Less than every frame. A standby needs a copy only after the other one has acknowledged more than it ever did."""
 
@@ -48,17 +54,17 @@ class VolumeObservations(Observations[StoreReport]):
 
     Args:
         nodes: The latest report of each node, which the observations of all apps share.
+        sightings: Likewise shared.
     """
 
     record: AppVolumes
     replication: Replication
     placement: Placement
 
-    def __init__(self, patience: float, nodes: Mapping[NodeId, NodeReport]) -> None:
+    def __init__(self, patience: float, nodes: Mapping[NodeId, NodeReport], sightings: Sightings) -> None:
         super().__init__(patience, StoreReport())
-        self._nodes = nodes
+        self._nodes, self._sightings = nodes, sightings
         self._members: tuple[Member, ...] = ()
-        self._led_epoch = -1  # in which the primary was last seen to work
         self._lost_members: dict[NodeId, Backoff] = {}
         self._faults = Backoff(AGAIN_S * patience)
         self.is_faulty = False
@@ -83,7 +89,7 @@ class VolumeObservations(Observations[StoreReport]):
         }
         super().update(group, {**hosts, **excluded}, pair, now)
         if self.leads():
-            self._led_epoch = group.epoch
+            self._sightings[self.record.app] = group.epoch, now
 
     def _symptoms(self) -> Iterator[tuple[Symptom, str]]:
         yield from super()._symptoms()
@@ -205,7 +211,8 @@ class VolumeObservations(Observations[StoreReport]):
         return member.node in self.placement.built
 
     def trusts_in_sync(self) -> bool:
-        return self._led_epoch >= self.group.epoch - 1  # the cut-off has begun this epoch
+        epoch, at = self._sightings.get(self.record.app, (0, -inf))
+        return epoch == self.group.epoch - 1 and self.now - at < TRUST_S * self.patience  # the cut-off raised it
 
     def is_settling(self) -> bool:
         return self._faults.is_pausing(self.now)

@@ -17,7 +17,7 @@ from scheduler.replication import failover, membership
 from scheduler.replication.model import Host, Standing
 from scheduler.replication.observations import REPLACE_SPARE_S, Symptom
 from scheduler.replication.volume_model import NodeReport, Placement, StoreReport
-from scheduler.replication.volume_observations import VolumeObservations
+from scheduler.replication.volume_observations import Sightings, VolumeObservations
 
 ALONE_S = 3.5
 """The time for which commits wait for a standby."""
@@ -38,10 +38,12 @@ class VolumePlanner:
     Args:
         new_id: Returns a random member id.
         patience: Multiplies the timeouts.
+        sightings: Those of this node's earlier terms, because a main node that goes on alone begins a new term.
     """
 
-    def __init__(self, new_id: Callable[[], str], patience: float = 1.0) -> None:
+    def __init__(self, new_id: Callable[[], str], patience: float = 1.0, sightings: Sightings | None = None) -> None:
         self._new_id, self._patience = new_id, patience
+        self._sightings = {} if sightings is None else sightings
         self._nodes: dict[NodeId, NodeReport] = {}
         self._stores: dict[NodeId, tuple[dict[str, StoreReport], float]] = {}
         self._apps: dict[str, VolumeObservations] = {}
@@ -54,6 +56,8 @@ class VolumePlanner:
     def retain(self, apps: Collection[str]) -> None:
         """Forget the timers of all other apps."""
         self._apps = {app: seen for app, seen in self._apps.items() if app in apps}
+        for app in self._sightings.keys() - apps:
+            del self._sightings[app]
 
     def plan(
         self,
@@ -68,7 +72,7 @@ class VolumePlanner:
             return None
         seen = self._apps.get(record.app)
         if seen is None or seen.replication.id != group.id:
-            seen = self._apps[record.app] = VolumeObservations(self._patience, self._nodes)
+            seen = self._apps[record.app] = VolumeObservations(self._patience, self._nodes, self._sightings)
         for node, (stores, at) in self._stores.items():
             seen.observe(node, stores.get(record.app, StoreReport()), at)
         seen.set_app(record, group, placement)

@@ -45,7 +45,7 @@ class World:
     """The log, the leader, the acknowledged commits, a user, and faults."""
 
     has_quorum, pair = True, None
-    node_type, planner_type = Node, Planner
+    node_type = Node
 
     def __init__(self, seed, size, rules=None, *, changes_roles=False, zones=None, level=STAR_LEVEL):
         self.changes_roles = changes_roles
@@ -171,7 +171,10 @@ class World:
         return is_done
 
     def elect(self, node):
-        self.leader, self.planner, self.plan_at = node, self.planner_type(self.new_id), 0.0
+        self.leader, self.planner, self.plan_at = node, self.new_planner(node), 0.0
+
+    def new_planner(self, node):
+        return Planner(self.new_id)
 
     def lease_configuration(self, node):
         return node.raft

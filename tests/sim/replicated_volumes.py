@@ -37,7 +37,7 @@ STOP_GRACE_S = 40.0
 
 
 class VolumeWorld(World):
-    node_type, planner_type = StoreNode, VolumePlanner
+    node_type = StoreNode
 
     may_fail_over = True
     stop_takes_s = 1.0
@@ -104,6 +104,9 @@ class VolumeWorld(World):
             assert sum(node.has_runs for node in self.nodes) <= 1, "an app that may not fail over runs twice"
 
     # --- the log and the leader ---------------------------------------------------------------------------------
+
+    def new_planner(self, node):
+        return VolumePlanner(self.new_id, sightings=node.sightings)
 
     def apply(self, change, proposer):
         step = change.change.step if isinstance(change, ChangeMembers) else type(change)

@@ -82,6 +82,7 @@ class StoreNode(Node):
             None,
         )
         self.driver, self.tidying = iter(()), self.tidy()
+        self.sightings = {}
 
     def restart_daemon(self, until):
         """Restart after an announcement. A primary and its app go on, without streams."""

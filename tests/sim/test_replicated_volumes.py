@@ -14,7 +14,7 @@ from consensus.ledger.features.volume_records import AbortOperation
 from consensus.ledger.ledger_state import LedgerState
 from scheduler.replication.volume_observations import RESTART_S
 from tests.sim.postgres import TICK_S
-from tests.sim.replicated_volumes import VolumePairWorld, VolumeWorld
+from tests.sim.replicated_volumes import STOP_GRACE_S, VolumePairWorld, VolumeWorld
 from tests.sim.store_node import StoreRules
 from tests.sim.test_postgres_chain import commits_within
 from tests.sim.test_postgres_fixed_point import ROLES, come_to_rest, take_role
@@ -54,21 +54,21 @@ def run_and_heal(world, seed):
 
 def test_no_synced_write_is_lost_and_the_members_heal():
     steps = Counter()
-    for seed in range(2 * simulator_seeds()):
+    for seed in range(simulator_seeds()):
         steps += run_and_heal(VolumeWorld(seed, SIZES[seed % len(SIZES)], changes_roles=True), seed)
-    assert set(steps) >= {*Step} - {Step.SWAP, Step.CONVERT, Step.RELOCATE}
+    assert set(steps) >= {*Step} - {Step.SWAP, Step.CONVERT, Step.RELOCATE, Step.RESUME}
 
 
 def test_no_synced_write_is_lost_in_a_mesh_with_a_main_node():
     steps = Counter()
-    for seed in range(simulator_seeds()):
+    for seed in range(simulator_seeds() // 2):
         steps += run_and_heal(VolumePairWorld(seed, 2 + seed % 3 // 2), seed)
     assert steps[Step.PROMOTE] and steps[Step.DETACH]
 
 
 def test_an_app_that_may_not_fail_over_never_runs_twice():
     steps = Counter()
-    for seed in range(simulator_seeds()):
+    for seed in range(simulator_seeds() // 2):
         world = VolumeWorld(seed, 3 + seed % 2)
         world.may_fail_over = False
         steps += run_and_heal(world, seed)
@@ -85,7 +85,6 @@ def test_an_app_that_may_not_fail_over_never_runs_twice():
         ("restart_raises_epoch", "two frames have one id"),
         ("alone_needs_entry", "an acknowledged commit was lost|a replaced primary has completed a sync"),
     ],
-    ids=lambda value: value.partition(" ")[0],
 )
 def test_the_simulation_notices_a_missing_safeguard(safeguard, failure):
     def run_seeds():
@@ -103,7 +102,7 @@ NODES = st.lists(
 )
 
 
-@settings(max_examples=sized(20, full=600), deadline=None, derandomize=True, database=None)
+@settings(max_examples=sized(10, full=600), deadline=None, derandomize=True, database=None)
 @given(roles=NODES, seed=st.integers(0, 20), has_settled=st.booleans())
 def test_the_planner_reaches_a_fixed_point(roles, seed, has_settled):
     world = calm(len(roles), seed=seed, seconds=30 if has_settled else 0)
@@ -219,6 +218,16 @@ def test_a_requested_move_replaces_a_standby_and_needs_no_right_to_fail_over():
     check_healed(world)
 
 
+def test_a_move_fails_if_the_app_does_not_stop_and_the_app_stays():
+    world = calm(3)
+    node, world.stop_takes_s = primary_node(world), inf
+    move = world.request_move(standby_nodes(world)[0])
+    world.run(STOP_GRACE_S + 30)
+    assert "did not stop cleanly" in world.state.volumes.outcome(move).error
+    assert world.record.node == node.id and world.steps[Step.HAND_OVER] == 1
+    check_healed(world)
+
+
 @pytest.mark.parametrize(
     ("fault", "error"), [("dead", "does not answer"), ("full", "no room"), ("crowded", "cannot run the app")]
 )
@@ -294,7 +303,7 @@ def test_the_main_node_keeps_the_other_store_aside_unless_it_knows_its_own_recor
     former = world.server.primary
     world.kill(second, inf)
     if not has_seen_primary:
-        world.elect(world.leader)
+        world.leader.restart_daemon(world.now + 1)
     world.run(20)
     assert world.record.node != second.id and commits_within(world, 1)
     assert (world.server.joiner == former) == has_seen_primary

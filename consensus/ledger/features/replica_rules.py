@@ -41,9 +41,13 @@ def _roles(group: ReplicaSet) -> tuple[object, ...]:
     return group.primary, group.synchronous, group.is_alone
 
 
+def _without(members: Iterable[Member], member: Member) -> tuple[Member, ...]:
+    return tuple(each for each in members if each != member)
+
+
 def _change_members[S: (Server, Replication)](group: S, change: MemberChange, index: int) -> S | None:
     member, chain = change.member, group.chain
-    others = tuple(each for each in chain if each != member)
+    others = _without(chain, member)
     match change.step:
         case Step.HAND_OVER if group.in_sync and member in group.replicas:
             return replace(group, successor=member.id)
@@ -80,20 +84,22 @@ def _change_primary[S: (Server, Replication)](group: S, change: MemberChange) ->
 
 
 def _promote[S: (Server, Replication)](group: S, change: MemberChange) -> S | None:
-    member, ends = change.member, {member_id: (history, position) for member_id, history, position in change.ends}
-
-    def has_all_of(other: Member) -> bool:
-        return member.id in ends and other.id in ends and ends[member.id] >= ends[other.id]
-
-    chain = (member, *(each for each in group.replicas if each != member))
-    if has_all_of(group.primary):
+    chain = (change.member, *_without(group.replicas, change.member))
+    if _has_all_of(change, [group.primary]):
         return replace(group, chain=(*chain, group.primary))
-    if not all(map(has_all_of, group.replicas)):
+    if not _has_all_of(change, group.replicas):
         return None
     # The old primary and a joiner may have a tail that the new primary lacks. A store drops that tail from its ring,
     # whereas a rewind of PostgreSQL's files needs two other members.
     can_rejoin = len(chain) > 1 or (isinstance(group, Replication) and change.keep is not Keep.ALWAYS)
     return replace(group, chain=chain, joiner=group.primary if can_rejoin else None, is_rejoining=True, is_behind=False)
+
+
+def _has_all_of(promotion: MemberChange, others: Iterable[Member]) -> bool:
+    """Check that a promotion lists the end of each of these members' logs, and that none is beyond its member's."""
+    ends = {member_id: (history, position) for member_id, history, position in promotion.ends}
+    own = ends.get(promotion.member.id)
+    return own is not None and all(each.id in ends and own >= ends[each.id] for each in others)
 
 
 def as_revision[S: (Server, Replication)](before: S, after: S, reason: str, now_ms: int) -> S:

@@ -24,6 +24,7 @@ from scheduler.planning.placement import landscape_of
 from scheduler.planning.standbys import placement_of
 from scheduler.replication.model import Host, Standing, hosts_of
 from scheduler.replication.volume_model import Placement
+from scheduler.replication.volume_observations import Sightings
 from scheduler.replication.volume_planner import VolumePlanner
 
 PLACE_EVERY_S = 0.5
@@ -44,13 +45,14 @@ EVENTS = {
 
 async def lead(context: VolumeContext) -> None:
     """Plan for all replicated apps whenever this node is the leader, until cancelled."""
-    await while_leading(context.core.ledger, context.waiter(), lambda term: _Leader(context, term).run())
+    sightings: Sightings = {}
+    await while_leading(context.core.ledger, context.waiter(), lambda term: _Leader(context, term, sightings).run())
 
 
 class _Leader:
-    def __init__(self, context: VolumeContext, term: Term) -> None:
+    def __init__(self, context: VolumeContext, term: Term, sightings: Sightings) -> None:
         self._context, self._term = context, term
-        self._planner = VolumePlanner(lambda: secrets.token_hex(8), context.patience)
+        self._planner = VolumePlanner(lambda: secrets.token_hex(8), context.patience, sightings)
         self._polls = Polls(partial(report_of, context), self._planner.observe)
         self._paces: dict[str, Pace] = {}
         self._placements: dict[str, Placement] = {}

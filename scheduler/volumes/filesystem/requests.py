@@ -26,8 +26,7 @@ CACHE_SECONDS = 1 << 24
 """The kernel may keep names and attributes for months, because every change passes through it."""
 
 FEATURES = (
-    wire.ASYNC_READ
-    | wire.BIG_WRITES
+    wire.BIG_WRITES
     | wire.DO_READDIRPLUS
     | wire.READDIRPLUS_AUTO
     | wire.PARALLEL_DIROPS
@@ -36,6 +35,10 @@ FEATURES = (
     | wire.EXPLICIT_INVAL_DATA
     | wire.HANDLE_KILLPRIV_V2
 )
+"""Without ASYNC_READ, because reads would then queue in the kernel behind parked pages from `mmap`."""
+
+UNCOMMITTED_BYTES_MAX = 16 << 20
+"""The kernel caches a sparse file's disk use, so that figure includes what may not be in the store yet."""
 
 SECOND = 1_000_000_000
 DOT_COOKIE, DOT_DOT_COOKIE, COOKIE_MAX = 1, 2, (1 << 63) - 1
@@ -95,7 +98,10 @@ class Requests:
         number, mode, owner, group, links, size, device, accessed, modified, changed, _, _ = inode
         if S_ISDIR(mode):
             size = BLOCK_BYTES
-        sectors = (size + BLOCK_BYTES - 1) // BLOCK_BYTES * (BLOCK_BYTES // 512)
+        allocated = size
+        if size > UNCOMMITTED_BYTES_MAX:
+            allocated = min(size, self._copy.stored_bytes(number) + UNCOMMITTED_BYTES_MAX)
+        sectors = (allocated + BLOCK_BYTES - 1) // BLOCK_BYTES * (BLOCK_BYTES // 512)
         uid, gid = self._owners.shown(owner, group)
         return wire.ATTRIBUTES.pack(
             number, size, sectors,

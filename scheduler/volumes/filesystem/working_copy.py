@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import deque
 
 from mesh.errors import DamagedError
@@ -17,6 +18,7 @@ from scheduler.volumes.store.changes import (
     SetXattr,
     Write,
 )
+from scheduler.volumes.store.data_files import path_of
 from scheduler.volumes.store.store import Store
 
 CACHED_INODES_MAX = 2048
@@ -66,6 +68,13 @@ class WorkingCopy:
         content[: len(committed)] = committed
         self._content.overlay(number, offset, content)
         return content
+
+    def stored_bytes(self, number: int) -> int:
+        """Return the disk space of a file's committed content."""
+        try:
+            return os.stat(path_of(self._store.content.files.folder, number)).st_blocks * 512  # noqa: PTH116
+        except FileNotFoundError:
+            return 0
 
     def set_inode(self, inode: Inode) -> None:
         self._changed_inodes[inode.number] = inode

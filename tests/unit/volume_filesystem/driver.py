@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 from scheduler.containers import launcher_calls as calls
+from scheduler.containers.launcher_run import _enter_user_namespace
 from scheduler.volumes.filesystem import mounting
 from scheduler.volumes.filesystem.owners import Owners
 from scheduler.volumes.filesystem.server import FileSystem
@@ -129,13 +130,20 @@ def main(folder: Path, user: int, first_id: int, count: int, disk_bytes: int) ->
         use_own_device(folder / "dev")
         calls.mount(str(folder), USER_FOLDER, flags=calls.MS_BIND | calls.MS_REC)
         folder = Path(USER_FOLDER)
-        become(user)
+        if first_id:
+            ids = [(user, 1), (first_id, count - 1)]
+            _enter_user_namespace({"uid": ids, "gid": ids, "programs": ["", ""]})
+            calls.prctl(PR_SET_DUMPABLE, 1)
+        else:
+            become(user)
     mounting.enter_namespaces()
     if disk_bytes:
         calls.mount("tmpfs", str(folder), "tmpfs", options=f"size={disk_bytes}")
     (folder / "mount").mkdir(exist_ok=True)
     store = open_store(folder / "store")
-    owners = Owners(user, 1, user + 1) if user else Owners(first_id, count)
+    owners = Owners(first_id, count)
+    if user:
+        owners = Owners(0, count) if first_id else Owners(user, 1, user + 1)
     point = str(folder / "mount")
     driver = Driver(store, FileSystem(store, mounting.mount(point), owners, point), point)
     driver.report()

@@ -18,7 +18,10 @@ NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="creating a FUSE devic
 
 
 class Mounted:
-    """A store in `folder`, served by root, or by the ordinary user `user`, whose group is `user + 1`."""
+    """A store in `folder`, served by root, or by the ordinary user `user`, whose group is `user + 1`.
+
+    With both `user` and `first_id`, the server is root of a user namespace like that of the user's containers.
+    """
 
     def __init__(
         self, folder: Path, *, user: int = 0, first_id: int = 0, count: int = 65536, disk_bytes: int = 0

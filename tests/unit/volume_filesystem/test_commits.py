@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.volumes.filesystem.requests import BACKGROUND_REQUESTS_MAX
 from scheduler.volumes.store.data_files import path_of
 from tests.unit.volume_filesystem.mounts import NEEDS_ROOT, Mounted, wait_until
 
@@ -152,14 +153,18 @@ def test_mapped_pages_are_committed_without_a_sync_and_at_a_stop(mounted: Mounte
     assert read_uncached(path) == b"ab"
 
 
-def test_a_server_can_be_killed_while_it_flushes_pages(mounted: Mounted) -> None:
+def test_parked_pages_block_neither_reads_nor_the_end_of_the_server(mounted: Mounted, pool: ThreadPoolExecutor) -> None:
     path = mounted.path / "mapped"
-    path.write_bytes(b"..")
+    path.write_bytes(bytes(4 * MIB))
+    (mounted.path / "read").write_bytes(b"x" * MIB)
     mounted.send("pause")
-    program = f"{CHANGE_MAPPING}; sys.stdin.read()"
+    program = f"{CHANGE_MAPPING}; m[::1 << 17] = bytes(32); sys.stdin.read()"
     with subprocess.Popen([sys.executable, "-S", "-c", program, path], stdin=subprocess.PIPE):
-        mounted.wait_for(parked=1)
-        mounted.kill()
+        try:
+            mounted.wait_for(parked=BACKGROUND_REQUESTS_MAX)
+            assert pool.submit(read_uncached, mounted.path / "read").result(5) == b"x" * MIB
+        finally:
+            mounted.kill()
     assert mounted.process.returncode == -9
 
 

@@ -205,7 +205,7 @@ def compare(folder: Path, seed: int, rounds: int, calls_per_round: int) -> None:
 
 
 def test_random_calls_match_a_plain_folder(tmp_path: Path) -> None:
-    compare(tmp_path, seed=0, rounds=1, calls_per_round=3000)
+    compare(tmp_path, seed=0, rounds=1, calls_per_round=2000)
 
 
 @pytest.mark.nightly

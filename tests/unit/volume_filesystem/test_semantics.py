@@ -63,6 +63,16 @@ def test_an_ordinary_user_mounts_for_itself_only(tmp_path: Path) -> None:
             (mounted.path / "file").read_bytes()
 
 
+def test_the_containers_of_an_ordinary_user_have_their_own_owners(tmp_path: Path) -> None:
+    with Mounted(tmp_path, user=4000, first_id=FIRST_ID) as mounted:
+        script = "cd /mnt/mount; touch file; chown 7:8 file; setpriv --reuid 7 tee file; stat -c %u:%g file"
+        command = ["nsenter", "--user", "--mount", f"--target={mounted.process.pid}", "sh", "-ec", script]
+        assert subprocess.check_output(command, input=b"text ") == b"text 7:8\n"
+        mounted.send()
+    with Mounted(tmp_path, first_id=900_000) as mounted:
+        assert ids(mounted.path / "file") == (900_007, 900_008)
+
+
 @pytest.mark.parametrize(("mode", "expected"), [(0o666, ""), (0o600, "this user cannot open /dev/fuse")])
 def test_the_probe_names_a_closed_device(tmp_path: Path, mode: int, expected: str) -> None:
     program = (
@@ -122,6 +132,13 @@ def test_times_follow_each_change(folder: Path) -> None:
         assert path.stat().st_ctime_ns > before.st_ctime_ns
         assert (path.stat().st_mtime_ns > before.st_mtime_ns) == changes_content
         assert (folder.stat().st_mtime_ns > folder_before.st_mtime_ns) == changes_folder
+
+
+def test_a_large_hole_does_not_count_as_disk_use(folder: Path) -> None:
+    with (folder / "sparse").open("wb") as file:
+        os.pwrite(file.fileno(), b"x", 1 << 40)
+        os.fsync(file.fileno())
+    assert 0 < (folder / "sparse").stat().st_blocks * 512 < 32 << 20
 
 
 def test_values_that_a_store_cannot_hold_are_refused_or_clamped(folder: Path, mounted: Mounted) -> None:

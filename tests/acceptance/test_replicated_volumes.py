@@ -9,11 +9,11 @@ import time
 import pytest
 
 from bench.meshes import scratch
-from tests.acceptance.test_shares import OWNER, as_ordinary_user
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.leftovers import members_in
 from tests.e2e.namespaces import missing, network_cluster
 from tests.e2e.notes_app import Writer, ask, writers
+from tests.e2e.ordinary_user import OWNER, as_ordinary_user
 from tests.e2e.postgres_clients import send_signal
 from tests.e2e.replicated_volumes import (
     APP,
@@ -197,12 +197,8 @@ def test_an_isolated_node_stops_the_app_before_another_starts_it():
 @pytest.mark.nightly
 @pytest.mark.default_timing
 def test_the_nodes_of_an_ordinary_user_fail_over(mesh, tmp_path):
-    *words, script, name = as_ordinary_user(tmp_path / "etc")
-    own_device = f"mount -t tmpfs none {tmp_path}/dev; mknod -m 666 {tmp_path}/dev/fuse c 10 229; "
-    own_device += f"mount --bind {tmp_path}/dev/fuse /dev/fuse; "
-    (tmp_path / "dev").mkdir()
     shutil.chown(mesh.folder, OWNER, OWNER)
-    mesh.environment["HOME"], mesh.prefix = str(mesh.folder), (*words, own_device + script, name)
+    mesh.environment["HOME"], mesh.prefix = str(mesh.folder), as_ordinary_user(tmp_path / "etc", has_fuse=True)
     with logs_on_failure(mesh):
         old, standby, _ = start(mesh, 3)
         with Writer(mesh, APP, per_node=True) as writer:

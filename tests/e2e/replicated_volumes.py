@@ -71,7 +71,7 @@ def longest_pause_s(writer: Writer, since: float) -> float:
 def logs_on_failure(mesh: Cluster) -> Iterator[None]:
     try:
         yield
-    except AssertionError as error:
+    except Exception as error:
         for home in (Home(node.home) for node in mesh.nodes):
             for path in (home.daemon_log, *home.volumes.glob("*/stores/*/output.log")):
                 if os.access(path, os.R_OK):

@@ -112,7 +112,8 @@ class Process:
             self._poller.dispatch(ready)
             now = boottime()
             self._step(now)
-            deadline = self._deadline(now)
+            has_synced = self._storage.dispatch()  # after the frames were sent, so that both disks work at once
+            deadline = now if has_synced else self._deadline(now)
 
     def _step(self, now: float) -> None:
         if self._primary is None and self.control.owner is None:
@@ -134,9 +135,7 @@ class Process:
         if self._files is None and self._primary is not None and self._primary.wants_files:
             self._mount(self._primary)
             self._machine.advance(now)
-        self._use_links(Link.send, now)  # before the ring's sync starts, so that both disks work at once
-        for worker in self._storage.workers:
-            worker.dispatch()
+        self._use_links(Link.send, now)
         if self._files is not None:
             self._poller.wait_for(self._files.fileno(), READ if self._files.is_reading else 0)
             if self._machine.is_stopped:

@@ -21,6 +21,10 @@ FOLLOWER_RESERVE_BYTES = 24 * MIB
 """A follower with less free space takes no frames. That leaves enough for a checkpoint."""
 SPACE_CHECK_BYTES = 2 * MIB
 
+QUICK_SYNC_S = 0.002
+QUICK_SYNC_BYTES = MIB // 4
+"""A small sync runs in the loop if the previous one was this quick, because a thread adds several context switches."""
+
 
 class Worker:
     """A thread that runs one blocking job at a time. Its descriptor is readable when the job has ended."""
@@ -72,6 +76,8 @@ class DiskStorage:
     def __init__(self, store: Store) -> None:
         self.store, self._ring = store, store.ring
         self._syncer, self._flusher, self._noter = self.workers = Worker(), Worker(), Worker()
+        self._sync_s = 0.0
+        self._is_quick_sync_due = False
         self._note = CommitNote(store.path)
         self.noted, self.is_noting = self._note.read(), False
         self.is_syncing = self.is_checkpointing = self.is_installing = self.is_full = False
@@ -154,7 +160,27 @@ class DiskStorage:
     def start_sync(self) -> None:
         last, self.is_syncing = self._ring.last, True
         self.sync_started_at = boottime()
-        self._syncer.prepare(self._ring.sync, lambda: self._set_synced(last))
+        is_small = self.bytes_after(self.synced) <= QUICK_SYNC_BYTES
+        if is_small and self._sync_s <= QUICK_SYNC_S and not self.is_checkpointing:
+            self._is_quick_sync_due = True
+        else:
+            self._syncer.prepare(self._sync, lambda: self._set_synced(last))
+
+    def _sync(self) -> None:
+        started_at = boottime()
+        self._ring.sync()
+        self._sync_s = boottime() - started_at
+
+    def dispatch(self) -> bool:
+        """Start the flushes that the machine has asked for. Return True if one has ended already."""
+        for worker in self.workers:
+            worker.dispatch()
+        if not self._is_quick_sync_due:
+            return False
+        self._is_quick_sync_due = False
+        self._sync()
+        self._set_synced(self._ring.last)
+        return True
 
     def start_note(self, position: int) -> None:
         def finish() -> None:

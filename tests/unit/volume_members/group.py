@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from scheduler.volumes.member import control
-from scheduler.volumes.member.client import MemberError, MemberProcess, kill_holder
+from scheduler.volumes.member.client import PROGRAM, MemberError, MemberProcess, kill_holder
 from scheduler.volumes.member.control import Duty, Mount, Options
 from scheduler.volumes.store.changes import ROOT, Inode
 from scheduler.volumes.store.store import Store
@@ -39,6 +39,7 @@ class Group:
         self.standbys: tuple[str, ...] = ()
         self.joiners: tuple[str, ...] = ()
         self.lease_until = inf
+        self.program = PROGRAM
         Store.create(folder / "a", GROUP, Inode(ROOT, stat.S_IFDIR | 0o700, 0, 0, 2, 0, 0, 0, 0, 0, ROOT)).close()
 
     @property
@@ -56,7 +57,7 @@ class Group:
         role = control.PRIMARY if name == self.primary_id else control.FOLLOWER
         mount = Mount(str(self.point), 0, 65536)
         options = Options(str(self.folder / name), GROUP, name, role, mount, name in self.joiners, **self._options)
-        self.processes[name] = await MemberProcess.start(options, self.duty(), os.environ)
+        self.processes[name] = await MemberProcess.start(options, self.duty(), os.environ, self.program)
         return self.processes[name]
 
     async def kill(self, name: str) -> None:

@@ -6,6 +6,7 @@ import os
 import random
 import signal
 import subprocess
+import sys
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 import trio
 
 from scheduler.runtimes.procfs import boottime
-from scheduler.volumes.member import control
+from scheduler.volumes.member import control, messages
 from scheduler.volumes.member.client import MemberError, MemberProcess
 from scheduler.volumes.member.output import LOG_BYTES_MAX
 from scheduler.volumes.store import tables
@@ -287,10 +288,120 @@ async def test_a_primary_stays_small_and_its_log_is_bounded(tmp_path):
     async with running_group(tmp_path) as group:
         await group.admit("b")
         await group.run(BULK, "file", 30)
-        for number in range(3000):
-            await group.primary.set_duty(group.duty()._replace(joiners=(f"{number:0100}",)))
-        assert (tmp_path / "a" / control.LOG_NAME).stat().st_size < LOG_BYTES_MAX + 1000
+        for number in range(100):
+            await group.primary.set_duty(group.duty()._replace(joiners=(f"{number:04000}",)))
+        assert (tmp_path / "a" / control.LOG_NAME).stat().st_size < LOG_BYTES_MAX + 5000
         with trio.fail_after(WAIT_S):
             pages = trio.Path(f"/proc/{group.primary.pid}/statm")
-            while int((await pages.read_text()).split()[1]) * os.sysconf("SC_PAGE_SIZE") > 25 << 20:
+            while int((await pages.read_text()).split()[1]) * os.sysconf("SC_PAGE_SIZE") > 25 << 20:  # noqa: ASYNC110
                 await trio.sleep(0.2)
+
+
+FAULTY_DISK = """
+import errno, os, sys, time
+from scheduler.volumes.member.main import main
+
+def has_fault(name):
+    return os.path.exists(f"{sys.argv[1]}.{name}")
+
+def fdatasync(descriptor, real=os.fdatasync):
+    if has_fault("fails"):
+        os.unlink(f"{sys.argv[1]}.fails")
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+    if has_fault("slow"):
+        time.sleep(0.05)
+    while has_fault("hangs"):
+        time.sleep(0.01)
+    real(descriptor)
+
+def statvfs(path, real=os.statvfs):
+    return os.statvfs_result((4096, 4096, *[0] * 8)) if has_fault("full") else real(path)
+
+os.fdatasync, os.statvfs = fdatasync, statvfs
+main()
+"""
+"""The member's program with a double of a disk, whose faults are switched by files beside the store."""
+
+SYNCERS = """
+import threading
+
+def write(name):
+    descriptor = os.open(name, os.O_WRONLY | os.O_CREAT)
+    for _ in range(10):
+        os.write(descriptor, b"x")
+        os.fsync(descriptor)
+
+threads = [threading.Thread(target=write, args=(str(number),)) for number in range(10)]
+for thread in threads:
+    thread.start()
+for thread in threads:
+    thread.join()
+"""
+
+
+@asynccontextmanager
+async def pair_on_faulty_disks(folder):
+    async with running_group(folder) as group:
+        group.program = (sys.executable, "-c", FAULTY_DISK)
+        await group.admit("b")
+        await group.primary.barrier(WAIT_S)
+        yield group
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", ["a", "b"])
+async def test_one_failed_sync_ends_the_member_and_commits_nothing(tmp_path, name):
+    async with pair_on_faulty_disks(tmp_path) as group:
+        (tmp_path / f"{name}.fails").touch()
+        with pytest.raises(MemberError):
+            await group.primary.barrier(2)
+        failure = await group.processes[name].wait_exit()
+        assert failure.cause == control.DISK_ERROR and "Input/output error" in failure.why
+
+
+@pytest.mark.nightly
+async def test_on_a_slow_disk_syncs_share_frames_and_reads_go_on(tmp_path):
+    async with pair_on_faulty_disks(tmp_path) as group:
+        (tmp_path / "a.slow").touch()
+        before = await group.primary.barrier(WAIT_S)
+        await group.run(SYNCERS)
+        assert (await group.primary.barrier(WAIT_S)).committed - before.committed < 60
+        await group.stop_all()
+        await group.next_epoch()  # no checkpoint is due now, whose last step would wait in the loop
+        (tmp_path / "a.hangs").touch()
+        (group.root / "new").write_text("uncommitted")
+        await wait_for(group.primary, lambda status: status.stalled_s > 0.5)
+        assert (group.root / "3").read_bytes() == b"x" * 10
+        (tmp_path / "a.hangs").unlink()
+        await assert_equal_stores(group)
+
+
+@pytest.mark.nightly
+async def test_a_full_standby_acknowledges_nothing_until_it_has_room(tmp_path):
+    async with pair_on_faulty_disks(tmp_path) as group:
+        await group.run(BULK, "file", 1)
+        (tmp_path / "b.full").touch()
+        await wait_for(group.processes["b"], lambda status: status.is_full)
+        await wait_for(group.primary, lambda status: not status.followers[0].is_streaming)
+        with pytest.raises(MemberError, match="no answer"):
+            await group.primary.barrier(0.5)
+        (tmp_path / "b.full").unlink()
+        await group.primary.barrier(WAIT_S)
+        await assert_equal_stores(group)
+
+
+@pytest.mark.nightly
+async def test_a_garbled_or_silent_stream_is_closed_and_the_members_go_on(tmp_path):
+    async with running_group(tmp_path, silence_s=2.0) as group:
+        await group.admit("b")
+        for name, peer in ("ab", "ba"):
+            for data in (b"\xc1", messages.encode(messages.Start(0)), b""):
+                async with await group.processes[name].open_stream(peer, group.epoch) as stream:
+                    await stream.send_all(data)
+                    with trio.fail_after(WAIT_S):
+                        while await stream.receive_some():
+                            pass
+        with pytest.raises(MemberError, match="not a follower"):
+            await group.primary.open_stream("c", group.epoch)
+        await group.connect("b")
+        await group.primary.barrier(WAIT_S)

@@ -101,8 +101,9 @@ class VolumeObservations(Observations[StoreReport]):
     def _conditions(self, member: Member) -> dict[Symptom, bool]:
         group, conditions = self.group, super()._conditions(member)
         conditions[Symptom.RESTARTING] = self.hosts[member.node].is_restarting
+        report = self.own_report(member)
+        conditions[Symptom.UNUSABLE] = report is not None and not report.has_runs and not self.can_run(member.node)
         if member == group.primary:
-            conditions[Symptom.UNUSABLE] = not self._can_run(member.node) and not self.current_report(member).has_runs
             if self.is_restarting(member):
                 conditions[Symptom.SILENT] = conditions[Symptom.DOWN] = False
         elif (Symptom.STALLED, member.id) in self._since and self.is_up(group.primary) and not group.is_held:
@@ -137,7 +138,7 @@ class VolumeObservations(Observations[StoreReport]):
         report = self._nodes.get(node, NodeReport())
         return report.cannot_mount or (report.cannot_mount_owners if self.replication.has_owners else "")
 
-    def _can_run(self, node: NodeId) -> bool:
+    def can_run(self, node: NodeId) -> bool:
         return node in self.placement.runners and not self.why_no_mount(node)
 
     def round_trip_ms(self, node: NodeId) -> float:
@@ -177,19 +178,20 @@ class VolumeObservations(Observations[StoreReport]):
     def candidate(self) -> NodeId | None:
         """Choose the target of the requested move, or else a node that can run the app, near the primary.
 
-        A standby that cannot mount would prevent a failover whenever it is the furthest, so it is only ever the first.
+        A standby that cannot run the app prevents a failover whenever it is the furthest, so it joins none that can.
         """
         move = self.replication.move
         if move is not None and self.group.member_on(move.target) is None:
             return move.target if move.target in self.free_nodes() and not self.target_problem(move.target) else None
         found = []
+        needs_runner = self.may_fail_over() and any(self.can_run(each.node) for each in self.group.replicas)
         for node in self.free_nodes():
             report, failures = self._nodes[node], self._lost_members.get(node, Backoff(COPY_AGAIN_S))
             if report.departure or self.hosts[node].is_restarting or failures.is_pausing(self.now):
                 continue
-            if self.why_no_mount(node) and self.group.replicas and self.may_fail_over():
+            if needs_runner and not self.can_run(node):
                 continue
-            fitness = bool(self.why_no_mount(node)), not self._can_run(node), failures.last_at
+            fitness = bool(self.why_no_mount(node)), not self.can_run(node), failures.last_at
             place = self.distance(node), self.shares_zone(node), len(report.stores), self.hosts[node].name
             found.append((fitness, place, node))
         return min(found)[-1] if found else None
@@ -205,7 +207,7 @@ class VolumeObservations(Observations[StoreReport]):
         return self.placement.may_fail_over and self.record.is_fully_replicated
 
     def may_promote(self, member: Member) -> bool:
-        return self._can_run(member.node) and not self.current_report(member).is_incomplete
+        return self.can_run(member.node) and not self.current_report(member).is_incomplete
 
     def is_prepared(self, member: Member) -> bool:
         return member.node in self.placement.built

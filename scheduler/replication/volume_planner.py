@@ -28,6 +28,9 @@ DROP_STALLED_S = 10.0
 UNUSABLE_S = 60.0
 """The timeout for a node that cannot run the app, as the primary's or as the target of a move."""
 
+UNUSABLE_STANDBY_S = 300.0
+"""The same for a standby's node. It is longer, because a lack of memory may pass, and a new store costs a copy."""
+
 BUILD_S = 1800.0
 """The time after which a requested move no longer waits for the target's build."""
 
@@ -178,13 +181,19 @@ def _remove_unsuitable(seen: VolumeObservations) -> MemberChange | None:
             return MemberChange(Step.REMOVE, each, f"the disk of {name} is full")
         if seen.is_damaged(each):
             return MemberChange(Step.REMOVE, each, f"the store on {name} is damaged")
-        has_better = any(not seen.departure(other) for other in others)
-        can_mount = any(not seen.why_no_mount(other.node) and not seen.departure(other) for other in others)
-        # Of two standbys that cannot mount, one leaves to make room for a node that can.
-        is_in_the_way = can_mount or (has_better and all(seen.why_no_mount(other.node) for other in others))
-        if seen.may_fail_over() and seen.why_no_mount(each.node) and is_in_the_way:
-            return MemberChange(Step.REMOVE, each, f"{name} cannot mount the volumes")
+        if each != group.joiner and _may_prevent_failover(seen, each, others):
+            return MemberChange(Step.REMOVE, each, f"{name} cannot run the app")
     return None
+
+
+def _may_prevent_failover(seen: VolumeObservations, standby: Member, others: list[Member]) -> bool:
+    """Check whether a standby that cannot be promoted is in the way of another one, or of a new one, that can."""
+    is_lasting = bool(seen.why_no_mount(standby.node)) or seen.lasts(Symptom.UNUSABLE, standby, UNUSABLE_STANDBY_S)
+    staying = [each for each in others if not seen.departure(each)]
+    if not (is_lasting and staying and seen.may_fail_over()):
+        return False
+    candidate = seen.candidate()
+    return any(map(seen.may_promote, staying)) or (candidate is not None and seen.can_run(candidate))
 
 
 def _make_room(seen: VolumeObservations) -> MemberChange | None:

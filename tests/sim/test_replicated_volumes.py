@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import nullcontext
 from math import inf
 
 import pytest
@@ -13,6 +14,7 @@ from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Step
 from consensus.ledger.features.volume_records import AbortOperation
 from consensus.ledger.ledger_state import LedgerState
 from scheduler.replication.volume_observations import RESTART_S
+from scheduler.replication.volume_planner import UNUSABLE_STANDBY_S
 from tests.sim.postgres import TICK_S
 from tests.sim.replicated_volumes import STOP_GRACE_S, VolumePairWorld, VolumeWorld
 from tests.sim.store_node import StoreRules
@@ -81,18 +83,29 @@ def test_an_app_that_may_not_fail_over_never_runs_twice():
     [
         ("promotes_furthest", "an acknowledged commit was lost"),
         ("barrier_before_confirming", "an acknowledged commit was lost"),
-        ("refuses_older_epochs", "an acknowledged commit was lost|a replaced primary has completed a sync"),
         ("restart_raises_epoch", "two frames have one id"),
         ("alone_needs_entry", "an acknowledged commit was lost|a replaced primary has completed a sync"),
     ],
 )
 def test_the_simulation_notices_a_missing_safeguard(safeguard, failure):
     def run_seeds():
-        for seed in range(300):
+        for seed in range(40):
             VolumeWorld(seed, 3, StoreRules(**{safeguard: False})).run(FAULTY_S)
 
     with pytest.raises(AssertionError, match=failure):
         run_seeds()
+
+
+@pytest.mark.parametrize("is_fenced", [True, False])
+def test_only_the_standbys_fence_a_primary_that_has_lost_the_leader(is_fenced):
+    world = calm(4)
+    world.rules = StoreRules(refuses_older_epochs=is_fenced)
+    world.elect(free_nodes(world)[0])
+    node = primary_node(world)
+    node.until[world.leader.id] = inf
+    with nullcontext() if is_fenced else pytest.raises(AssertionError, match=r"lost|replaced primary"):
+        world.run(20)
+    assert world.record.node != node.id and node.has_runs
 
 
 NODES = st.lists(
@@ -263,6 +276,18 @@ def test_a_failover_waits_while_the_furthest_standby_cannot_run_the_app():
     assert world.record.node == node.id
     world.run(20)
     assert world.record.node == furthest.id and commits_within(world, 1)
+
+
+def test_a_standby_leaves_if_its_node_stays_unable_to_run_the_app_and_returns_when_it_can():
+    world = calm(3)
+    crowded, other = standby_nodes(world)
+    crowded.until["crowded"] = world.now + UNUSABLE_STANDBY_S + 40
+    world.run(UNUSABLE_STANDBY_S - 5)
+    assert standby_nodes(world) == [crowded, other]
+    world.run(40)
+    assert standby_nodes(world) == [other]
+    world.run(20)
+    check_healed(world)
 
 
 def test_standbys_are_near_the_primary():

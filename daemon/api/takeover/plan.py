@@ -57,6 +57,9 @@ async def make_plan(services: Services, lost: Member, *, is_resumed: bool) -> Ta
 
         data.append((await postgres.choose(services, state.postgres.server)).describe())
     down, notes = await find_obstacles(services, lost), list[str]()
+    for app in stores.apps_shared_with(services, lost):
+        if (record := state.volumes.apps[app]).node != lost.node_id:
+            data += stores.describe(services, record)
     for record in volumes_on(services, lost):
         choice = await stores.choose(services, record)
         if choice is not None and choice.member is not None:

@@ -40,10 +40,13 @@ async def choose(services: Services, record: AppVolumes) -> Choice | None:
     return (await plan_forced_recovery(services, record.app))[1]
 
 
-def describe(services: Services, record: AppVolumes, choice: Choice) -> list[TakeoverData]:
-    """Describe volumes that continue from a store. A standby was in sync for as long as the cluster state says so."""
+def describe(services: Services, record: AppVolumes, choice: Choice | None = None) -> list[TakeoverData]:
+    """Describe volumes that continue from the chosen store, or from the primary's.
+
+    A primary or a standby had every write for as long as this node's cluster state is known to have been current.
+    """
     text, at_ms = "continues from this node's store", services.sync_times.synced.state_ms
-    if not choice.is_lossless:
+    if choice is not None and not choice.is_lossless:
         text, at_ms = f"{text}, which had not caught up", choice.changed_ms
     names = (f"{record.app}/{each.name}" for each in record.volumes)
     return [

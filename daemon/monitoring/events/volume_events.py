@@ -59,10 +59,10 @@ def _requested_move(record: AppVolumes) -> VolumeOperation | None:
 def _members_event(old: AppVolumes, new: AppVolumes, name_of: Callable[[NodeId], str]) -> tuple[str, str] | None:
     """Describe a new primary, or a change of the standbys."""
     before, after = old.replication, new.replication
-    if before is None or after is None or before.chain == after.chain:
+    if before is None or after is None or [each.id for each in before.chain] == [each.id for each in after.chain]:
         return None
     reason = f" ({after.reason})" if after.reason else ""
-    if before.primary != after.primary:
+    if before.primary.id != after.primary.id:
         return "volume.promoted", f"{new.app}: the store on {name_of(new.node)} is the primary{reason}"
     standbys = ", ".join(name_of(each.node) for each in after.replicas) or "none"
     return "volume.standbys", f"{new.app}: {standbys}{reason}"

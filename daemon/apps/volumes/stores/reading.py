@@ -14,7 +14,7 @@ from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.messages import Piece
 from daemon.apps.volumes.stores.messages import InspectStore, ReadStore, StoreFacts
 from daemon.base.children import spawn
-from mesh.errors import FreecloudError, MissingError, ProtocolError
+from mesh.errors import ConflictError, DamagedError, DiskError, MissingError, ProtocolError, UpgradeNeeded
 from scheduler.volumes.filesystem.probe import why_no_mount
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.apps.volumes.stores.child")
@@ -34,7 +34,7 @@ async def inspect_store(context: VolumeContext, request: InspectStore) -> StoreF
         async with spawn(PROGRAM, SUBJECT) as child:
             await child.send({"task": "inspect", "store": str(store), "group": request.replication})
             found = (await child.receive())["result"]
-    except FreecloudError as error:
+    except (ConflictError, DamagedError, DiskError, MissingError, UpgradeNeeded) as error:
         return StoreFacts(problem=(error.why or error.what)[:PROBLEM_CHARACTERS_MAX])
     epoch, position = found["end"]
     cannot_mount = await trio.to_thread.run_sync(why_no_mount)

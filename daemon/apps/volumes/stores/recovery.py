@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import trio
@@ -16,7 +15,7 @@ from daemon.apps.volumes.stores.overview import healths_of
 from daemon.apps.volumes.warnings import current_view, is_up
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
-from mesh.errors import ConflictError, FreecloudError
+from mesh.errors import ConflictError, FreecloudError, UnavailableError
 from mesh.names import NodeId
 
 if TYPE_CHECKING:
@@ -30,27 +29,36 @@ async def plan_forced_recovery(services: AppComponents, app: str, node: NodeId |
 
     Raises:
         ConflictError: The volumes are no longer replicated.
+        UnavailableError: No store is usable, but a running node has not answered. That must not lead to a snapshot.
     """
     reports = await services.volumes.replication_reports()
     view, retired = current_view(services), services.ledger.state.volumes.retired
     if (health := healths_of(services, view, reports).get(app)) is None:
         raise ConflictError(f"the volumes of {app} were changed meanwhile", hint="try again")
     found: dict[str, StoreFacts] = {}
+    failures: dict[str, FreecloudError] = {}
 
     async def inspect(member: Member) -> None:
         request = InspectStore(app, health.group.id, member.id)
-        with suppress(FreecloudError):  # the choice says that it cannot be reached
+        try:
             deadline = deadline_in(INSPECT_S)
             async with services.peers.stream(member.node, INSPECT_STORE, request, deadline=deadline) as answers:
                 async for answer in answers:
                     found[member.id] = answer
+        except FreecloudError as error:
+            failures[view.name_of(member.node)] = error
 
     async with trio.open_nursery() as nursery:
         for member in candidates(health, retired):
             is_wanted = member != health.group.primary or member.node == node
             if is_wanted and is_up(view, member.node):
                 nursery.start_soon(inspect, member)
-    return health, choose_store(health, retired, found, node)
+    choice = choose_store(health, retired, found, node)
+    if choice.member is None and failures:
+        name = min(failures)
+        hint = f"try again; to do without it, run `freecloud volumes recover {app} --from-snapshot`"
+        raise UnavailableError(f"cannot read the store of {app} on {name}", why=str(failures[name]), hint=hint)
+    return health, choice
 
 
 async def force_primary(services: AppComponents, record: AppVolumes, member: Member) -> None:

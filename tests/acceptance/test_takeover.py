@@ -37,6 +37,9 @@ from tests.tools.schema_check import misfits_printed
 pytestmark = [pytest.mark.default_timing, pytest.mark.deadline(900)]
 
 BUCKET = "photos"
+SCHEDULE = "snapshots: 1h"
+"""With the default, a change would be saved at a time that the tests do not choose."""
+
 TIME = r"\d{4}-\d\d-\d\dT[\d:]{8}Z"
 COMPACTED_ENTRIES = 1200
 NO_WRITES = psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction
@@ -52,7 +55,7 @@ def two_nodes(make=cluster) -> Iterator[tuple[Cluster, Daemon, Daemon]]:
     with scratch() as folder, make(folder) as mesh:
         mesh.environment |= mirror_environment()
         main = mesh.add()
-        notes_app.deploy(main, folder, "notes")
+        notes_app.deploy(main, folder, "notes", SCHEDULE)
         second = mesh.add()
         mesh.settle()
         ok(main, "db", "postgres", "create", "first")
@@ -268,7 +271,7 @@ def test_an_interrupted_takeover_promotes_only_what_has_arrived_completely() -> 
         done = ok(second, "recover", "--yes", plan["mesh_id"], "--replace")
         assert "removed n1" in done.err and "freecloud join" in done.out
         assert "has not finished" not in said_by_status(second)
-        notes_app.deploy(second, mesh.folder, "notes")
+        notes_app.deploy(second, mesh.folder, "notes", SCHEDULE)
         assert orders(second) == [1] and notes_app.ask(second, "notes", "/notes") == [1]
         number = run_volumes(second, "snapshot", "notes")["snapshot"]
         notes_app.ask(second, "notes", "/add/5")

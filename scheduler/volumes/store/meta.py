@@ -184,6 +184,9 @@ class Meta:
         except sqlite3.Error as error:
             self.close()
             raise failure(f"cannot use {self.path}", error) from error
+        except UnicodeDecodeError as error:  # SQLite's message quotes the damaged schema
+            self.close()
+            raise DamagedError(f"cannot use {self.path}", why="its schema is damaged") from error
 
     def check(self, row: Row) -> Row:
         if not is_intact(row):

@@ -32,6 +32,7 @@ from scheduler.volumes.store.tables import Row, Table
 PROBLEMS_MAX = 1000
 LOST_AND_FOUND = b"lost+found"
 _NO_CUT = 1 << 63
+_UNREADABLE = (sqlite3.DatabaseError, UnicodeDecodeError)  # SQLite's message may quote a damaged schema
 
 
 class Problems:
@@ -111,6 +112,8 @@ class Reader:
                 shutil.copyfile(store / name, scratch / name)
         self._replay(scratch / META)
         self._meta = sqlite3.connect(scratch / META)
+        self._meta.text_factory = bytes  # only damage makes text, and it must not end a query
+        self._check_structure()
         self._seen = sqlite3.connect(scratch / "seen.db")
         self._seen.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -{CACHE_KIB};"
@@ -120,6 +123,15 @@ class Reader:
     def close(self) -> None:
         self._meta.close()
         self._seen.close()
+
+    def _check_structure(self) -> None:
+        """Notice damage that hides rows from queries, such as a wrong index."""
+        try:
+            is_intact = self._meta.execute("PRAGMA integrity_check(1)").fetchall() == [(b"ok",)]
+        except _UNREADABLE:
+            is_intact = False
+        if not is_intact:
+            self.problems.add(b"", f"{META} fails SQLite's integrity check, so names or attributes may be missing")
 
     def _replay(self, copy: Path) -> None:
         changes = self._ring_changes()
@@ -170,7 +182,7 @@ class Reader:
                     yield row[:-1]
                 else:
                     self.problems.add(path, f"a row of the table {table.name} is damaged")
-        except sqlite3.DatabaseError as error:
+        except _UNREADABLE as error:
             self.problems.add(path, f"the table {table.name} cannot be read: {error}")
 
     # Names.

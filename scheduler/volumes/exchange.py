@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from scheduler.runtimes.messages import ReplicaPlan
-from scheduler.volumes import first_files, links, run_files
+from scheduler.volumes import first_files, links, place_checks, run_files
 from scheduler.volumes.calls import call
 from scheduler.volumes.folders import AppFolders, Place
 from scheduler.volumes.mounted import mount_of
@@ -22,13 +22,17 @@ async def take_files(work: Path, plan: ReplicaPlan, places: Mapping[str, Place])
         found = {}
         for spec in plan.volumes:
             place = places[spec.name]
-            if place.mount is None or spec.is_file or first_files.written_at(work, spec, place.content):
+            if place.mount is None or first_files.written_at(work, spec, place.content):
                 found[spec.name] = place
         return found
 
     chosen = await trio.to_thread.run_sync(concerned)
     contents = {name: place.content for name, place in chosen.items()}
     await call(mount_of(chosen.values()), run_files.take_files, work, plan, contents)
+    for spec in plan.volumes:
+        if spec.is_file and spec.name not in chosen:  # its child imports a quarter as much, and each start waits for it
+            place = places[spec.name]
+            await call(place.mount, place_checks.follow_file_name, spec.path, place.content)
 
 
 async def collect(run: VolumeRun, folders: AppFolders, path: str, *, has_ended: bool) -> None:

@@ -85,20 +85,6 @@ def written_at(work: Path, spec: VolumeSpec, content: Path) -> dict[str, os.stat
     return {path: status for path, status in files.items() if not _is_volume_link(work, path, status, content)}
 
 
-def follow_file_name(spec: VolumeSpec, content: Path) -> None:
-    """Rename the one file of a `file` volume, with its journals, if the volume's path now ends in another name."""
-    wanted, names = _inside(spec, spec.path), [each.name for each in content.iterdir()]
-    files = {database_of(name) for name in names if ".conflict-" not in name} - {wanted}
-    if wanted in names or len(files) != 1:
-        return
-    old = files.pop()
-    if (content / old).is_file():
-        for suffix in (*JOURNALS, ""):  # the file comes last, so that the next start completes an interrupted change
-            if old + suffix in names:
-                (content / (old + suffix)).rename(content / (wanted + suffix))
-        sync_file_system(content)
-
-
 def _take_own(work: Path, spec: VolumeSpec, content: Path) -> None:
     inventory = read_inventory(work.parent)
     entries = dict(_with_journals(work, spec.path)) if spec.is_file else app_tree.walk(work, spec.path)

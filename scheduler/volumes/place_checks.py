@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path, PurePosixPath
 
 from mesh import file_checks
 from mesh.errors import FailedError
+from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.file_kinds import JOURNALS, database_of
 from scheduler.volumes.folders import Place, sync_path
 
 
@@ -29,6 +32,20 @@ def unprepared(places: Sequence[Place], app: str, *, is_container: bool) -> list
     """Return the folders that must be converted or seeded before this app uses them. All must exist."""
     require(places)
     return [place for place in places if place.needs_preparing(app, is_container=is_container)]
+
+
+def follow_file_name(path: str, content: Path) -> None:
+    """Rename the one file of a `file` volume, with its journals, if the volume's path now ends in another name."""
+    wanted, names = PurePosixPath(path).name, [each.name for each in content.iterdir()]
+    files = {database_of(name) for name in names if ".conflict-" not in name} - {wanted}
+    if wanted in names or len(files) != 1:
+        return
+    old = files.pop()
+    if (content / old).is_file():
+        for suffix in (*JOURNALS, ""):  # the file comes last, so that the next start completes an interrupted change
+            if old + suffix in names:
+                (content / (old + suffix)).rename(content / (wanted + suffix))
+        sync_file_system(content)
 
 
 def delete_in_store(place: Place) -> None:

@@ -15,6 +15,7 @@ from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.volumes import first_files, links
 from scheduler.volumes.folders import AppFolders
 from scheduler.volumes.merged import MergedVolume
+from scheduler.volumes.place_checks import follow_file_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +82,7 @@ def take_files(work: Path, plan: ReplicaPlan, contents: Mapping[str, Path]) -> N
     for spec in (each for each in plan.volumes if each.name in contents):
         content = contents[spec.name]
         if spec.is_file:
-            first_files.follow_file_name(spec, content)
+            follow_file_name(spec.path, content)
         if spec.is_merged:
             links.remove_link(work, spec.path, content.parent)
             volume = MergedVolume(work, spec.path, content, kept_paths(plan), is_process=plan.uses_main_volumes)

@@ -5,7 +5,6 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ from scheduler.manifest.manifest_reader import parse
 from scheduler.volumes import first_files, links
 from scheduler.volumes.choice import can_take_over, volumes_for
 from scheduler.volumes.merged import MergedVolume
+from scheduler.volumes.place_checks import follow_file_name
 from scheduler.volumes.run_files import VolumeRun
 
 RELEASE = {"app.py": "code", "static/site.css": "style", "posts.json": "[]"}
@@ -223,7 +223,7 @@ def test_a_new_file_volume_takes_the_journal_and_follows_another_name(tmp_path, 
     )
     first_files.move_in(work, spec, new)
     assert texts(work) == RELEASE
-    first_files.follow_file_name(replace(spec, path="var/other.db"), new)
+    follow_file_name("var/other.db", new)
     assert rows(new / "other.db") == [(1,)]
 
 

@@ -20,6 +20,9 @@ LEVEL = 31
 RETRY_FIRST_S, RETRY_S_MAX = 60.0, 6 * 3600.0
 """The pause after a failure doubles, because each attempt may restart the app."""
 
+SETTLE_S = 10.0
+"""The time after a rollout in which its deploy still requests the front page, or goes on to the app's processes."""
+
 NEVER_USED = "no run has used the volumes"
 
 
@@ -129,6 +132,13 @@ def pause_s(view: ClusterView, record: AppVolumes) -> float:
         return 0.0
     waited_s = (view.wall_ms - failures[0].ended_ms) / 1000
     return 0.0 if waited_s < 0 else max(delay_s(RETRY_FIRST_S, len(failures) - 1, RETRY_S_MAX) - waited_s, 0.0)
+
+
+def settle_s(view: ClusterView, record: AppVolumes) -> float:
+    """Return the time until the last deploy of the volumes' apps has had `SETTLE_S` to finish; 0 if it has."""
+    changed_ms = max((view.apps[each.name].changed_ms for each in standbys.known_users(view, record.app)), default=0)
+    waited_s = (view.wall_ms - changed_ms) / 1000
+    return SETTLE_S - waited_s if 0 <= waited_s < SETTLE_S else 0.0
 
 
 def awaited(view: ClusterView, record: AppVolumes) -> str:

@@ -207,6 +207,9 @@ class VolumePlanner:
             self._next_check_s = min(self._next_check_s, pause_s)
         elif awaited := conversion.awaited(view, record):
             self._note(record, f"{what} after {awaited}")
+        elif settle_s := conversion.settle_s(view, record):
+            self._note(record, f"{what} in {settle_s:.0f} s")
+            self._next_check_s = min(self._next_check_s, settle_s)
         elif self._is_converting:
             self._note(record, f"{what} after those of another app")
         elif view.facts(record.node).state is not MemberState.ALIVE or _has_ending_replica(view, record):

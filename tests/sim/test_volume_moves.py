@@ -49,7 +49,7 @@ def test_conversions_in_both_directions_lose_no_write_and_end_as_the_manifest_as
         for _ in range(2):
             world.deploy()
             world.now += RETRY_S_MAX
-            world.run(15)
+            world.run(25)
             state, record = world.state, world.state.volumes.apps[APP]
             (spec,) = decode_manifest(state.releases[APP, state.apps[APP].current].manifest).volumes
             assert (record.operation, record.is_fully_replicated) == (None, spec.replicate), seed

@@ -77,6 +77,14 @@ def test_a_conversion_waits_for_a_rollout():
     assert mesh.notes.operation.kind is OperationKind.CONVERT
 
 
+def test_a_conversion_lets_the_deploy_finish():
+    mesh = Mesh()
+    mesh.wall_ms = mesh.facts.apps["notes"].changed_ms + 4000
+    assert (mesh.begun(), mesh.plan().next_check_s) == ([], 6)
+    mesh.wall_ms += 6000
+    assert mesh.begun()
+
+
 def test_one_app_is_converted_at_a_time():
     mesh = Mesh(nodes=1)
     mesh.add_app(manifest(name="wiki"))
@@ -106,7 +114,7 @@ def test_without_snapshots_the_owner_agrees_by_taking_one():
     mesh = Mesh(manifest("{data: {path: data, replicate: true, snapshots: off}}"))
     assert "it begins after `freecloud volumes snapshot notes`" in mesh.reasons()
     assert not mesh.begun()
-    mesh.wall_ms += 1000
+    mesh.wall_ms += 60_000
     mesh.snapshot()
     assert mesh.begun()
 

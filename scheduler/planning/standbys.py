@@ -200,5 +200,18 @@ def build_status(view: ClusterView, record: AppVolumes, node: NodeId) -> str:
     return ""
 
 
+def hand_over_obstacle(view: ClusterView, record: AppVolumes) -> str:
+    """Name a failed build if every standby has one, because a drain waits for a prepared standby; otherwise ""."""
+    if record.replication is None or not record.replication.replicas:
+        return ""
+    needed = releases_to_prepare(view, record.app)
+    for standby in record.replication.replicas:
+        own = view.facts(standby.node).record
+        if own is None or not any(each.problem and (each.app, each.release) in needed for each in own.standby_builds):
+            return ""
+    node = record.replication.replicas[0].node
+    return f"{view.name_of(node)} {build_status(view, record, node)}"
+
+
 def _without_needs(app: str) -> PlacementRequest:
     return PlacementRequest(app, 0, "", Manifest(app, "", resources=Resources(0.0, 0, 0)))

@@ -171,6 +171,11 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
         answer = choose_target(view, landscape_of(view), record.app, used_bytes(record))
         if isinstance(answer, Unplaced):
             return str(answer)
+    elif operation is None:
+        from scheduler.planning.standbys import hand_over_obstacle
+
+        if why := hand_over_obstacle(view, record):
+            return why
     last = next((each for each in reversed(view.volume_outcomes) if each.app == record.app), None)
     retried_ms = view.wall_ms if operation is None else operation.started_ms
     if last is not None and last.error and retried_ms - last.ended_ms < 2 * RETRY_MS:

@@ -10,6 +10,7 @@ from consensus.ledger.features.replica_sets import Step
 from consensus.ledger.features.runs import SwitchApp, for_runs
 from consensus.ledger.features.volume_records import BeginOperation, OperationKind, RequestMove
 from daemon.apps.volumes.requests import plan_move
+from daemon.apps.volumes.warnings import drain_obstacle
 from gossip.record import StandbyBuildReport
 from scheduler.manifest.container_spec import Container, SharedMount
 from scheduler.manifest.manifest import Manifest
@@ -158,6 +159,15 @@ def test_a_drain_moves_through_snapshots_only_if_no_hand_over_is_possible():
     mixed = Mesh(manifest(MIXED)).replicate(TWO)
     mixed.drain(ONE)
     assert [each.kind for each in mixed.begun()] == [OperationKind.MOVE]
+
+
+def test_a_drain_names_the_failed_build_that_it_waits_for():
+    mesh = Mesh().replicate(TWO, THREE)
+    mesh.drain(ONE)
+    mesh.builds[TWO] = (StandbyBuildReport("notes", 1, "pip failed"),)
+    assert drain_obstacle(mesh.view(), mesh.notes) == ""
+    mesh.builds[THREE] = mesh.builds[TWO]
+    assert drain_obstacle(mesh.view(), mesh.notes) == "n2 cannot prepare release 1 of notes: pip failed"
 
 
 def test_a_stopping_node_waits_for_a_replica_only_if_a_standby_can_take_over():

@@ -145,7 +145,7 @@ def test_down_and_a_shutdown_hand_over_and_a_removal_deletes_the_stores(mesh, tm
                 assert primary.up().status == 0
             assert not writer.overlaps
         wait_for_copies(mesh, 3)
-        run(standby, "apps", "rm", APP, "--yes")
+        run(standby, "apps", "remove", APP, "--yes")
         run(standby, "volumes", "rm", APP, "--yes")
         wait_until("the stores are deleted", lambda: not list(mesh.folder.glob("*/volumes/*/stores/*")))
         assert not members_in(mesh.folder)

@@ -89,6 +89,8 @@ MACHINES = (
     "scheduler/planning/scaling.py",
     "scheduler/planning/trust.py",
     "scheduler/planning/volumes.py",
+    "daemon/apps/volumes/replication/duties.py",
+    "daemon/apps/volumes/replication/restarts.py",
     "daemon/apps/volumes/stores/choice.py",
     "daemon/apps/volumes/stores/health.py",
     "scheduler/volumes/pacing.py",

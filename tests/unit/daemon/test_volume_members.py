@@ -15,9 +15,12 @@ from daemon.apps.volumes.messages import Follow
 from daemon.apps.volumes.replication import primary as primary_module
 from daemon.apps.volumes.replication.duties import duty_of, report_of
 from daemon.apps.volumes.replication.primary import LEASE_S, IsolatedError, RunningPrimary
+from daemon.apps.volumes.replication.restarts import Restarts
 from daemon.base.changes import ChangeSignal
+from gossip.members import MemberState
 from mesh.errors import UnavailableError
-from scheduler.replication.model import UNKNOWN_END
+from scheduler.replication.model import UNKNOWN_END, State
+from scheduler.replication.volume_model import NodeReport, StoreReport
 from scheduler.volumes.member.control import FOLLOWER, PRIMARY, Duty, FollowerStatus, Status
 
 pytestmark = pytest.mark.autojump
@@ -47,6 +50,18 @@ def test_a_slow_standby_is_not_stalled():
 
     assert report_of("app", status(30, 12, 10), status(20, 11, 10)).stalled == ("stuck",)
     assert report_of("app", status(11, 10, 10), status(10, 10, 10)).stalled == ()
+
+
+def test_a_restart_lasts_until_the_node_reports_its_members():
+    restarts, running = Restarts(), NodeReport((StoreReport(state=State.RUNNING),))
+    restarts.see_gossip({"n1": MemberState.AWAY, "n2": MemberState.AWAY, "n3": MemberState.AWAY}, 0)
+    restarts.see_report("n1", running, has_member=True)  # from the daemon that is stopping
+    restarts.see_gossip({"n1": MemberState.ALIVE, "n2": MemberState.DOWN, "n3": MemberState.ALIVE}, 10)
+    restarts.see_report("n1", NodeReport(), has_member=True)
+    restarts.see_report("n1", NodeReport((StoreReport(state=State.STARTING),)), has_member=True)
+    assert sorted(restarts.nodes(20)) == ["n1", "n3"]
+    restarts.see_report("n1", running, has_member=True)
+    assert (restarts.nodes(20), restarts.nodes(60)) == (["n3"], [])
 
 
 class Process:
@@ -97,7 +112,8 @@ class Node:
         ledger = SimpleNamespace(configuration=configuration, is_full=False, state=SimpleNamespace(applied=1))
         ledger.age = lambda: 0 if self.has_quorum else 60
         self.core = SimpleNamespace(ledger=ledger, change_signal=ChangeSignal())
-        mounts = SimpleNamespace(set=self.mounted.__setitem__, clear=lambda app: self.mounted.pop(app, None))
+        mounts = SimpleNamespace(clear=lambda app: self.mounted.clear())
+        mounts.set = lambda app, pid, has_owners: self.mounted.update({app: pid})
         self.attachments, self.waiter = SimpleNamespace(mounts=mounts), self.core.change_signal.reader
         self.process, self.is_current = Process(), trio.Event()
         self.primary = RunningPrimary(self, "app", self.process, self.is_current, has_owners=False)

@@ -14,16 +14,16 @@ from consensus.ledger.features.volume_records import AbortOperation, AppVolumes,
 from consensus.ledger.leadership import Term, while_leading
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.replication.reports import report_of
+from daemon.apps.volumes.replication.restarts import Restarts
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
-from daemon.cluster.member_status import observed
 from daemon.replication.polling import BUSY_POLL_EVERY_S, OTHERS_MAX, POLL_EVERY_S, Pace, Polls
 from mesh.errors import ConflictError, FreecloudError
 from mesh.names import NodeId
 from scheduler.planning.placement import landscape_of
 from scheduler.planning.standbys import placement_of
 from scheduler.replication.model import Host, Standing, hosts_of
-from scheduler.replication.volume_model import Placement
+from scheduler.replication.volume_model import NodeReport, Placement
 from scheduler.replication.volume_observations import Sightings
 from scheduler.replication.volume_planner import VolumePlanner
 
@@ -43,17 +43,18 @@ EVENTS = {
 }
 
 
-async def lead(context: VolumeContext) -> None:
+async def lead(context: VolumeContext, restarts: Restarts) -> None:
     """Plan for all replicated apps whenever this node is the leader, until cancelled."""
     sightings: Sightings = {}
-    await while_leading(context.core.ledger, context.waiter(), lambda term: _Leader(context, term, sightings).run())
+    ledger = context.core.ledger
+    await while_leading(ledger, context.waiter(), lambda term: _Leader(context, term, sightings, restarts).run())
 
 
 class _Leader:
-    def __init__(self, context: VolumeContext, term: Term, sightings: Sightings) -> None:
-        self._context, self._term = context, term
+    def __init__(self, context: VolumeContext, term: Term, sightings: Sightings, restarts: Restarts) -> None:
+        self._context, self._term, self._restarts = context, term, restarts
         self._planner = VolumePlanner(lambda: secrets.token_hex(8), context.patience, sightings)
-        self._polls = Polls(partial(report_of, context), self._planner.observe)
+        self._polls = Polls(partial(report_of, context), self._observe)
         self._paces: dict[str, Pace] = {}
         self._placements: dict[str, Placement] = {}
         self._placed = (-1, -inf)  # the index of the cluster state, and the time
@@ -83,7 +84,7 @@ class _Leader:
         if not records:
             return POLL_EVERY_S
         self._place(records, now)
-        hosts, intervals = self._hosts(), dict[NodeId, float]()
+        hosts, intervals = self._hosts(now), dict[NodeId, float]()
         for app, replication in replications.items():
             every_s = self._paces[app].every_s(replication, now, self._polls.silent)
             for node in _others_to_poll(replication, self._placements[app]):
@@ -107,13 +108,18 @@ class _Leader:
             self._placements = {app: placement_of(view, record, landscape) for app, record in records.items()}
             self._placed = core.ledger.state.applied, now
 
-    def _hosts(self) -> dict[NodeId, Host]:
+    def _observe(self, node: NodeId, report: NodeReport, at: float) -> None:
+        has_member = any(each.member_on(node) for each in self._context.replications().values())
+        self._restarts.see_report(node, report, has_member=has_member)
+        self._planner.observe(node, report, at)
+
+    def _hosts(self, now: float) -> dict[NodeId, Host]:
         """Describe the nodes. One whose machine shuts down announces a restart too, but its primaries end."""
-        core, hosts = self._context.core, dict(hosts_of(self._context.core.ledger.state))
-        for node, host in hosts.items():
+        hosts = dict(hosts_of(self._context.core.ledger.state))
+        for node in self._restarts.nodes(now):
             report = self._polls.latest.get(node)
-            if observed(core, node).state == "away" and not (report is not None and report.departure):
-                hosts[node] = replace(host, is_restarting=True)
+            if node in hosts and not (report is not None and report.departure):
+                hosts[node] = replace(hosts[node], is_restarting=True)
         return hosts
 
     async def _propose(self, before: Replication, entry: ChangeMembers | AbortOperation) -> None:

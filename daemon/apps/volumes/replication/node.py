@@ -15,6 +15,7 @@ from daemon.apps.volumes.replication.leader import lead
 from daemon.apps.volumes.replication.member import MemberDriver
 from daemon.apps.volumes.replication.primary import STREAM_WAIT_S, RunningPrimary
 from daemon.apps.volumes.replication.reports import Watch
+from daemon.apps.volumes.replication.restarts import Restarts
 from daemon.apps.volumes.replication.tidying import StoreTidier
 from daemon.cluster.member_status import observed
 from mesh.errors import FreecloudError, UnavailableError
@@ -46,13 +47,15 @@ class ReplicationNode:
         self._cannot_mount, self._probed_at = "", -inf
 
     async def run(self) -> None:
-        context, wait = self._context, self._context.waiter()
+        context, wait, restarts = self._context, self._context.waiter(), Restarts()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._catch_up)
-            nursery.start_soon(lead, context)
+            nursery.start_soon(lead, context, restarts)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(StoreTidier(context, self._has_driver).run)
             while True:
+                states = {node: view.state for node, view in context.core.views.view().items()}
+                restarts.see_gossip(states, trio.current_time())
                 for app, replication in context.replications().items():
                     member = replication.member_on(context.me)
                     if member is not None and app not in self._drivers and not self._is_stopped:

@@ -24,6 +24,7 @@ from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
 from scheduler.planning.standbys import may_fail_over
 from scheduler.replication.model import UNKNOWN_END, can_be_replaced
+from scheduler.replication.volume_observations import RESTART_S
 from scheduler.runtimes.shim_wire import UNATTENDED_STOP_S
 from scheduler.volumes.member.client import MemberProcess
 from scheduler.volumes.member.control import Duty
@@ -144,8 +145,9 @@ class RunningPrimary(RunningMember):
         return self._may_fail_over[1]
 
     def _lease_until(self) -> float:
-        is_short = self._can_be_replaced() and not self._is_restarting
-        return boottime() + (LEASE_S * self._context.patience if is_short else UNATTENDED_STOP_S)
+        if not self._can_be_replaced():
+            return boottime() + UNATTENDED_STOP_S
+        return boottime() + (RESTART_S if self._is_restarting else LEASE_S * self._context.patience)
 
     def _with_lease(self, duty: Duty) -> Duty:
         return duty._replace(lease_until=self._lease_until())

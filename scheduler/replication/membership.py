@@ -46,7 +46,7 @@ def _replace_replica[R: MemberReport](seen: Observations[R]) -> MemberChange | N
         name = seen.name(each)
         if seen.is_lost(each):
             return MemberChange(Step.REMOVE, each, f"the replica on {name} was lost")
-        if has_two and seen.is_damaged(each):
+        if has_two and seen.is_worth_copying_again(each):
             return MemberChange(Step.REMOVE, each, f"the files of the replica on {name} are damaged")
         if has_two and seen.lasts(Symptom.FULL, each, timeout_s) and seen.candidate():
             return MemberChange(Step.REMOVE, each, f"the disk of {name} is full")

@@ -264,6 +264,10 @@ class Observations[R: MemberReport](ABC):
         """Check that a node can run a member at all."""
         return True
 
+    def is_worth_copying_again(self, member: Member) -> bool:
+        """Check whether a member is damaged, and a new copy would be better."""
+        return self.is_damaged(member)
+
     def may_fail_over(self) -> bool:
         """Check whether a primary that has not stopped cleanly may be replaced."""
         return True

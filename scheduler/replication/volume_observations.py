@@ -203,6 +203,9 @@ class VolumeObservations(Observations[StoreReport]):
     def has_caught_up(self, member: Member) -> bool:
         return self.streams(member)  # so it is less than one ring behind
 
+    def is_worth_copying_again(self, member: Member) -> bool:
+        return self.is_damaged(member) and not self.is_damaged(self.group.primary)  # a copy has its source's damage
+
     def may_fail_over(self) -> bool:
         return self.placement.may_fail_over and self.record.is_fully_replicated
 

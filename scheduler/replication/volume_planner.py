@@ -173,13 +173,13 @@ def _fault(seen: VolumeObservations, successor: Member) -> str:
 def _remove_unsuitable(seen: VolumeObservations) -> MemberChange | None:
     """Remove a member whose disk stays full or whose store is damaged, or a standby that could prevent a failover."""
     group = seen.group
-    if not group.in_sync or seen.is_damaged(group.primary):
+    if not group.in_sync:
         return None
     for each in reversed(group.members[1:]):
         name, others = seen.name(each), [other for other in seen.streaming() if other != each]
         if (others or each == group.joiner) and seen.lasts(Symptom.FULL, each, REPLACE_SPARE_S):
             return MemberChange(Step.REMOVE, each, f"the disk of {name} is full")
-        if seen.is_damaged(each):
+        if seen.is_worth_copying_again(each):
             return MemberChange(Step.REMOVE, each, f"the store on {name} is damaged")
         if each != group.joiner and _may_prevent_failover(seen, each, others):
             return MemberChange(Step.REMOVE, each, f"{name} cannot run the app")

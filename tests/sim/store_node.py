@@ -37,6 +37,7 @@ class Store:
     synced: int = 0  # a primary sends frames before it has synced them
     committed: int = 0  # as far as this member knows
     is_incomplete: bool = False
+    is_damaged: bool = False
 
     @property
     def end(self):
@@ -126,6 +127,8 @@ class StoreNode(Node):
         if process is None or self.has("frozen"):
             return replace(report, has_failed=self.has("failing") and self.is_primary)
         report = replace(report, state=State.RUNNING, epoch=process.duty.epoch, is_primary=process.is_primary)
+        if process.folder.is_damaged:
+            report = replace(report, damaged=(process.id,))
         if process.is_primary:
             silent = (
                 each.id for each in process.duty.members[1:] if process.heard_at.get(each.id, 0) < self.world.now - 1
@@ -262,7 +265,7 @@ class StoreNode(Node):
             return
         del store.wal[common:]
         if source.folder.committed - common > RING_FRAMES or not common:
-            store.is_incomplete = True
+            store.is_incomplete, store.is_damaged = True, source.folder.is_damaged
             store.wal[:] = theirs[: source.folder.committed] if world.chance(0.3) else store.wal
         else:
             store.wal += theirs[common : common + (world.rng.randrange(1, 12) if world.is_faulty else 99)]

@@ -290,6 +290,38 @@ def test_a_standby_leaves_if_its_node_stays_unable_to_run_the_app_and_returns_wh
     check_healed(world)
 
 
+@pytest.mark.parametrize("size", [2, 3])
+@pytest.mark.parametrize("place", [0, 1])
+def test_a_damaged_store_is_replaced(size, place):
+    world = calm(size)
+    damaged = world.server.chain[place]
+    world.folder_of(damaged).is_damaged = True
+    world.run(40)
+    assert damaged not in world.server.members and world.steps[Step.PROMOTE] == (place == 0)
+    check_healed(world)
+
+
+def test_no_store_is_replaced_while_all_are_damaged():
+    world = calm(3)
+    group = world.server
+    for member in group.chain:
+        world.folder_of(member).is_damaged = True
+    world.run(40)
+    assert world.server == group
+
+
+@pytest.mark.parametrize("size", [2, 3])
+def test_a_primary_whose_disk_has_gone_back_in_time_is_replaced_without_loss(size):
+    world = calm(size)
+    node, store = primary_node(world), world.folder_of(world.server.primary)
+    store.synced = store.committed = 10
+    world.kill(node, world.now + 1)
+    world.check = lambda: None  # the primary lacks commits until it is replaced; each later commit still checks them
+    world.run(40)
+    assert world.record.node != node.id
+    check_healed(world)
+
+
 def test_standbys_are_near_the_primary():
     world = calm(5, seconds=0)
     *far, near, nearer = free_nodes(world)

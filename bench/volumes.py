@@ -5,6 +5,9 @@ rewrites 50 MB, and a client adds a row every 20 ms throughout. Both figures are
 acknowledged writes. Memory is the peak PSS of restic, the sandboxed worker and their supervisors, on all nodes
 together, and the largest daemon's peak resident size. The peer for the pause is `cp` of the database, which a stopped
 app would wait for. `--count` is the number of snapshots and of moves at each size.
+
+The part `replicated` times SQLite, LMDB, git, tar and a large file in a volume with two standbys, in turn with a plain
+folder on the same disk. It needs root.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
+from bench import replicated_volumes
 from bench.harness import Claim, Figure, Run, main
 from bench.meshes import mesh, pid_of, scratch
 from bench.processes import peak_mib, pss_mib
@@ -28,12 +32,17 @@ from tests.e2e.notes_app import Writer, ask, deploy
 
 APP = "notes"
 SIZES_MB = {"200MB": 200, "2GB": 2000}
+REPLICATED = "replicated"
+PARTS = (*SIZES_MB, REPLICATED)
 CHANGED_MB = 50
 PAUSE_S, DOWNTIME_S = 1.0, 10.0
 
 
 def measure(run: Run) -> None:
-    for name in run.parts or SIZES_MB:
+    for name in run.parts or PARTS:
+        if name == REPLICATED:
+            replicated_volumes.measure(run)
+            continue
         with scratch() as folder, mesh(folder, 3) as nodes:
             _measure_size(run, nodes, name)
 
@@ -111,7 +120,7 @@ def _copy_s(folder: Path) -> float:
     return took_s
 
 
-CLAIM = Claim("volumes", __doc__, measure, smoke=3, full=3, parts=tuple(SIZES_MB))
+CLAIM = Claim("volumes", __doc__, measure, smoke=3, full=3, parts=PARTS)
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -146,7 +146,7 @@ def nodes(started):
 
     def remove_all() -> bool:
         for app in node.client.get("/v1/apps")["apps"]:
-            node.run("apps", "rm", app["name"], "--yes")
+            node.run("apps", "remove", app["name"], "--yes")
         purge_removed(node)
         for volume in started.volumes():
             started.run("volumes", "rm", f"{volume['app']}/{volume['name']}", "--yes")

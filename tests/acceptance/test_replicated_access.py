@@ -209,6 +209,28 @@ def test_a_volume_is_converted_restored_imported_and_made_plain_again(nodes):
     assert nodes.shell("web", "! " + IS_REPLICATED.format("data") + " && cat data/a") == "three\n"
 
 
+def test_a_conversion_survives_a_crash_in_each_phase(nodes):
+    nodes.deploy("web", SERVER + "volumes: {data: data}\n")
+    fill = "head -c 70000000 /dev/urandom > data/large; for n in $(seq 2000); do echo $n > data/$n; done"
+    digest = "cat data/* | sha256sum"
+    expected = nodes.shell("web", f"{fill}; {digest}")
+    holder = next(node for node in nodes.mesh.nodes if node.name == nodes.volumes()[0]["node"])
+    nodes.deploy("web", SERVER + REPLICATED)
+    phases, client = ["saving", "stopping", "finishing"], holder.client
+    for number, phase in enumerate(phases):
+
+        def has_reached(wanted=phases[number:]) -> bool:
+            listed = client.get("/v1/volumes")
+            return "replication" in listed["volumes"][0] or any(e["phase"] in wanted for e in listed["operations"])
+
+        wait_until(f"the conversion is {phase}", has_reached, 300, 0.02)
+        holder.kill_daemon()
+        assert holder.up().status == 0
+    nodes.wait_for_copies()
+    nodes.wait_for_no_plain_folder()
+    assert nodes.shell("web", f"{IS_REPLICATED.format('data')}; {digest}") == expected
+
+
 def test_a_further_volume_is_created_in_the_store_and_keeps_a_replaced_file(nodes):
     nodes.deploy("web", SERVER + REPLICATED)
     nodes.wait_for_copies()

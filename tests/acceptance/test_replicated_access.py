@@ -22,7 +22,7 @@ from tests.unit.scheduler_runtime.targets import require_own_network
 
 pytestmark = [
     pytest.mark.nightly,
-    pytest.mark.deadline(900),
+    pytest.mark.deadline(1200),
     pytest.mark.skipif(bool(images.missing()), reason=str(images.missing())),
 ]
 
@@ -88,8 +88,9 @@ class Nodes:
         if image is not None:
             images.make_image(layout := self.files / f"{app}-layout", files=image)
             words += ["--image-archive", str(images.save_archive(layout, self.files / f"{app}.tar"))]
-        done = self.node.run(*words)
-        assert done.status == 0, done.out + done.err + self.node.run("apps", "logs", app).out
+        with self.node.begin(*words) as deploy:  # with a conversion, it can take longer than `run` allows
+            output = "".join(deploy.communicate())
+        assert deploy.returncode == 0, output + self.node.run("apps", "logs", app).out
 
     def shell(self, app: str, script: str) -> str:
         """Run a script in the app, again while that is restarting."""

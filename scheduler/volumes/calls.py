@@ -7,7 +7,6 @@ would keep a stopped daemon's lock and ports. An ordinary daemon also has no acc
 from __future__ import annotations
 
 import os
-import pickle
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -20,11 +19,10 @@ from mesh.errors import FailedError, UnavailableError
 from scheduler.runtimes.abandoning import run_abandoning
 from scheduler.runtimes.joiner import NOT_MOUNTED
 from scheduler.runtimes.private_mount import PrivateMount
-from scheduler.volumes import called
 
 ENVIRONMENT = {"PATH": os.defpath, "LC_ALL": "C.UTF-8"}
 
-_SCRIPT = f"import sys; sys.path.insert(0, sys.argv[1]); from {called.__name__} import main; main()"
+_SCRIPT = "import sys; sys.path.insert(0, sys.argv[1]); from scheduler.volumes.called import main; main()"
 CHILD = (sys.executable, "-I", "-X", "utf8", "-c", _SCRIPT, str(Path(__file__).parents[2]))
 
 
@@ -62,6 +60,8 @@ async def call_in_child[R](command: Sequence[str], work: Callable[[], R], app: s
     Args:
         command: Ends with `CHILD`.
     """
+    import pickle  # a node with only plain folders does not load it
+
     done = await run_abandoning(command, ENVIRONMENT, pickle.dumps(work))
     if done.returncode == NOT_MOUNTED:
         raise NotMountedError(app)

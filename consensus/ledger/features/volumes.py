@@ -183,6 +183,8 @@ class VolumesState:
         group = record.replication
         if change.replication and (group is None or group.id != change.replication):
             return conflict(f"cannot create volume {change.name} of {change.app}", "its store was replaced meanwhile")
+        if (change.app, change.name, change.folder) in self.folders_on(record.node, in_store=True):
+            return conflict(f"cannot create volume {change.name} of {change.app}", "its folder was set aside meanwhile")
         volume = Volume(change.name, change.folder, is_replicated=bool(change.replication))
         self._apps[record.app] = _with_volumes(record, [volume])
         return done()

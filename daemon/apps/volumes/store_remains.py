@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import trio
 
 from consensus.ledger.features.volume_records import Leftover, Tidied
 from daemon.apps.volumes.context import VolumeContext
 from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.volumes.calls import NotMountedError, call
-from scheduler.volumes.folders import apps_in
+from scheduler.volumes.folders import AppFolders, apps_in
 
 Folder = tuple[str, str, str]
 """An app, a volume's name and a folder's id."""
@@ -25,7 +27,7 @@ class StoreRemains:
     async def tidy(self) -> None:
         context, now = self._context, self._known(in_store=True)
         if self._in_stores is None:
-            apps = await trio.to_thread.run_sync(apps_in, context.core.home.volumes)
+            apps = await trio.to_thread.run_sync(_apps_with_stores, context.core.home.volumes)
         else:
             apps = sorted({app for app, _, _ in self._in_stores - now})
         for app in apps:
@@ -54,8 +56,8 @@ class StoreRemains:
     async def _unused_mirrors(self, app: str) -> list[tuple[str, str]]:
         folders = self._context.attachments.folders(app)
         mirrors, plain = await trio.to_thread.run_sync(lambda: (folders.mirrors(), folders.contents()))
-        in_store = self._known(in_store=True)
-        return [each for each in mirrors if each not in plain and (app, *each) not in in_store]
+        known = self._known(in_store=True) | self._known(in_store=False)
+        return [each for each in mirrors if each not in plain and (app, *each) not in known]
 
     async def _report_unknown(self, app: str) -> None:
         """Set aside the folders that the cluster state does not know, as after a crash while one was created."""
@@ -73,3 +75,7 @@ class StoreRemains:
         present, known = await call(folders.mount, folders.contents), self._known(in_store=True)
         unknown = (each for each in present if (app, *each) not in known)
         return [Leftover(app, self._context.me, *each, is_kept=True, is_replicated=True) for each in unknown]
+
+
+def _apps_with_stores(root: Path) -> list[str]:
+    return [app for app in apps_in(root) if AppFolders(root, app).stores.exists()]

@@ -173,6 +173,11 @@ def test_only_the_primary_reports_folders_in_the_store_and_they_outlive_its_node
     assert [(each.node, each.folder, each.is_kept) for each in mesh.state.leftovers] == [(mesh.other, FOLDER, True)]
 
 
+def test_a_late_entry_cannot_make_a_volume_of_a_folder_that_was_set_aside(mesh):
+    assert mesh.say(Tidied(found=(Leftover(APP, mesh.home, "more", FOLDER, True, is_replicated=True),))) == "done"
+    assert mesh.say(AddVolume(APP, "more", FOLDER, replication=STORE)) == "conflict"
+
+
 def test_replication_ends_with_the_last_replicated_volume(mesh):
     assert mesh.say(AddVolume(APP, "more", FOLDER, replication=STORE)) == mesh.request_move() == "done"
     assert mesh.say(RemoveVolumes(APP, mesh.record.epoch, ("more",))) == "done"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -44,7 +44,7 @@ RETRY_S = 30.0
 PRUNE_EVERY = 16
 """Snapshots."""
 
-Verify = Callable[[Sequence[SnapshotPart]], Awaitable[None]]
+Verify = Callable[[], Awaitable[None]]
 
 
 class _StoppedInPauseError(ConflictError):
@@ -112,7 +112,7 @@ class Snapshots:
 
         Args:
             step: The operation and the phase that this snapshot completes.
-            verify: Raises if the parts must not be recorded.
+            verify: Is called when the snapshot is stored, and raises if it must not be recorded.
         """
         await self._context.attachments.wait_for_store(self._app)
         async with self.lock:
@@ -188,7 +188,7 @@ class Snapshots:
             read_times.append(read_at)
         parts = tuple(sorted(found, key=lambda part: part.name))
         if verify is not None:
-            await verify(parts)
+            await verify()
         age_ms = round((trio.current_time() - min(read_times, default=read_at)) * 1000)
         return int(
             await context.propose(RecordSnapshot(app, record.repository, record.epoch, reason, parts, age_ms, *step))

@@ -227,6 +227,15 @@ class VolumeTools:
         async with self._workers.start(job, task) as worker:
             await worker.expect("result")
 
+    async def check(self, job: Job, repository: Repository) -> None:
+        """Read the whole repository, and raise unless every snapshot in it can be restored."""
+        if not repository.exists:
+            return
+        restic = await self._programs("restic")
+        task = Task("cannot read the snapshots back", {"task": "check"}, repository=repository, restic=restic)
+        async with self._workers.start(job, task) as worker:
+            await worker.expect("result")
+
     def _prepare(self, job: Job, source: Source) -> dict[str, Any]:
         """Ready a source's state for the worker, and describe the source to it. Blocks."""
         if source.mount is None:

@@ -66,6 +66,16 @@ async def post(client, folder, content):
     return (await client.post(path_of(folder, content), content=content)).status_code
 
 
+async def test_only_new_files_are_compared_with_their_names(store):
+    async with store.client() as client:
+        assert await post(client, "data", PACK) == 200
+    await store.repositories.check_files("app", known=())
+    await store.repositories._repository("app").write(path_of("data", b"other"), streamed(PACK), len(PACK))
+    await store.repositories.check_files("app", known=await store.repositories.files("app"))
+    with pytest.raises(DamagedError):
+        await store.repositories.check_files("app", known=[path_of("data", PACK)])
+
+
 async def test_files_are_stored_listed_read_in_ranges_and_deleted(store, monkeypatch):
     monkeypatch.setattr(system_objects, "KEYS_MAX", 2)
     contents = [PACK, b"a", b"bb", b"ccc", b""]

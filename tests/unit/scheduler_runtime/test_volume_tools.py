@@ -102,6 +102,21 @@ async def test_an_export_imports_as_the_same_files(open_home, level):
 
 
 @pytest.mark.nightly
+async def test_a_check_finds_one_damaged_byte(open_home):
+    rig = await make_rig(open_home)
+    fill(rig.volume("data"))
+    await rig.save("data")
+    async with rig.repository() as repository:
+        await rig.tools.check(rig.job, repository)
+    path = max((each for each in rig.store.files if each.startswith("data/")), key=lambda p: len(rig.store.files[p]))
+    pack = rig.store.files[path]
+    rig.store.files[path] = pack[:100] + bytes([pack[100] ^ 1]) + pack[101:]
+    with pytest.raises(FailedError, match="cannot read the snapshots back"):
+        async with rig.repository() as repository:
+            await rig.tools.check(rig.job, repository)
+
+
+@pytest.mark.nightly
 async def test_an_empty_volume_has_a_snapshot(open_home):
     rig = await make_rig(open_home)
     rig.volume("data"), rig.volume("media")

@@ -6,7 +6,7 @@ An abort therefore leaves the folders as they were. After the commit they are le
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
@@ -18,7 +18,6 @@ from consensus.ledger.features.volume_records import (
     Phase,
     Reason,
     RecordSnapshot,
-    SnapshotPart,
     VolumeOperation,
 )
 from daemon.apps.volumes.context import VolumeContext
@@ -28,9 +27,6 @@ from scheduler.volumes import place_checks
 from scheduler.volumes.calls import CHILD, call_in_child
 from scheduler.volumes.folders import Place, pending_name
 from scheduler.volumes.store.importing import link_into_store
-
-READ_WHILE_STOPPED_BYTES_MAX = 64 << 20
-"""Of a larger final snapshot, only what it has added to the repository is read, so that the stop stays short."""
 
 LINKED_NOTE = ".linked"
 """Holds the id of the last conversion whose store was completed."""
@@ -61,7 +57,8 @@ class Conversion:
         app, operation = self._record.app, self._operation
         has_owners = await self._check_folders()
         if operation.phase is Phase.SAVING:
-            await self._snapshots.take(Reason.SCHEDULE, (operation.id, operation.phase), self._read_parts)
+            verify = partial(self._read_repository, has_owners=has_owners)
+            await self._snapshots.take(Reason.SCHEDULE, (operation.id, operation.phase), verify)
         elif operation.phase is Phase.STOPPING:
             await self._stop_and_save()
         else:
@@ -85,28 +82,15 @@ class Conversion:
             place = (record.app, record.repository, record.epoch, Reason.DEPLOY)
             await self._context.propose(RecordSnapshot(*place, (), 0, operation.id, operation.phase))
             return
-        before = await repositories.files(record.repository)
-
-        async def verify(parts: Sequence[SnapshotPart]) -> None:
-            changed = [part for part in parts if part != record.latest(part.name)]
-            if sum(part.size_bytes for part in changed) <= READ_WHILE_STOPPED_BYTES_MAX:
-                await self._read_parts(changed)
-            else:
-                await repositories.check_files(record.repository, known=before)
-
+        # Only what this snapshot adds is read back, so that the stop stays short.
+        verify = partial(repositories.check_files, record.repository, known=await repositories.files(record.repository))
         await self._stop_app()
         await self._snapshots.take(Reason.DEPLOY, (operation.id, operation.phase), verify)
 
-    async def _read_parts(self, parts: Sequence[SnapshotPart]) -> None:
-        """Have restic read each part to its end, which checks the hash of all of its data."""
-        context = self._context
-        for part in parts:
-            async with (
-                context.repositories.serve(self._record.repository) as repository,
-                context.tools.dump(repository, part.restic_id) as archive,
-            ):
-                async for _ in archive:
-                    pass
+    async def _read_repository(self, *, has_owners: bool) -> None:
+        job = await self._context.contents.job(self._folders, has_owners=has_owners)
+        async with self._context.repositories.serve(self._record.repository) as repository:
+            await self._context.tools.check(job, repository)
 
     async def _link(self, *, has_owners: bool) -> None:
         """Build the store, unless it is complete: a commit whose outcome was unknown may have started its primary."""

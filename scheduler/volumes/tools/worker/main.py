@@ -41,6 +41,8 @@ def _perform(request: dict[str, Any]) -> Any:
         _prune(restic, set(request["keep"]))
     elif task == "repair":
         restic.lines("repair", "index")
+    elif task == "check":
+        restic.lines("check", "--read-data")
     elif task == "choose":
         from scheduler.volumes.tools.worker import versions
 

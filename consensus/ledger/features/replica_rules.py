@@ -62,7 +62,7 @@ def _change_members[S: (Server, Replication)](group: S, change: MemberChange, in
         case Step.ADMIT if member == group.joiner:
             # A single copy is the right one even if its node has lost its Raft log; see `may_be_outdated`.
             primary = replace(chain[0], index=index) if group.is_alone else chain[0]
-            return replace(group, chain=(primary, *chain[1:], member), joiner=None, is_alone=False)
+            return replace(group, chain=(primary, *group.replicas, member), joiner=None, is_alone=False)
         case Step.RUN_ALONE if chain == (member,):
             return replace(group, is_alone=True)
         case Step.DETACH if member in group.replicas and group.joiner is None:
@@ -84,7 +84,7 @@ def _change_primary[S: (Server, Replication)](group: S, change: MemberChange) ->
 
 
 def _promote[S: (Server, Replication)](group: S, change: MemberChange) -> S | None:
-    chain = (change.member, *_without(group.replicas, change.member))
+    chain: tuple[Member, ...] = (change.member, *_without(group.replicas, change.member))
     if _has_all_of(change, [group.primary]):
         return replace(group, chain=(*chain, group.primary))
     if not _has_all_of(change, group.replicas):

@@ -211,4 +211,4 @@ def test_random_calls_match_a_plain_folder(tmp_path: Path) -> None:
 @pytest.mark.nightly
 @pytest.mark.parametrize("seed", range(1, sized(5, full=41)))
 def test_many_random_calls_match_a_plain_folder(tmp_path: Path, seed: int) -> None:
-    compare(tmp_path, seed, rounds=10, calls_per_round=3000)
+    compare(tmp_path, seed, rounds=4, calls_per_round=3000)

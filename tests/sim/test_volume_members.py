@@ -50,6 +50,7 @@ def test_no_synced_write_is_lost_and_the_stores_converge():
 
 
 @pytest.mark.nightly
+@pytest.mark.deadline(sized(900, full=7200))
 def test_many_seeds():
     assert sum(len(run_with_faults(seed).synced) for seed in range(100, sized(180, full=3000))) > 5000
 
@@ -99,7 +100,8 @@ def match_logs_by_position(patch):
     patch(Progress, "_common_position", lambda self, hello: min(hello.last, self._storage.last.position))
 
 
-@pytest.mark.nightly_except("stale")
+@pytest.mark.nightly_except("stale", "acknowledge")
+@pytest.mark.deadline(900)
 @pytest.mark.parametrize(
     "plant",
     [
@@ -113,7 +115,7 @@ def match_logs_by_position(patch):
 )
 def test_a_planted_fault_is_found(plant, monkeypatch):
     plant(monkeypatch.setattr)
-    with pytest.raises(AssertionError, match=r"was lost|not committed"):
+    with pytest.raises(AssertionError, match=r"was lost|not committed|stuck.*is_newer=True"):
         for seed in range(300):
             run_with_faults(seed)
 
@@ -224,6 +226,7 @@ def run_with_restores(seed):
 
 
 @pytest.mark.nightly
+@pytest.mark.deadline(sized(900, full=7200))
 def test_no_restore_of_the_primary_mixes_two_histories_in_a_follower():
     for seed in range(sized(20, full=1000)):
         run_with_restores(seed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections import deque
+from collections import defaultdict, deque
 from dataclasses import dataclass, field
 
 import msgpack
@@ -35,6 +35,7 @@ class Journal:
     def __init__(self):
         self.parents = {}
         self.files = {None: FIRST_FILES}
+        self.disks = defaultdict(set)  # the nodes that have ever synced a frame
 
     def add(self, frame, parent):
         header = frames.peek(frame)
@@ -94,8 +95,8 @@ class Platter:
 class Storage:
     """An open store. `world.on_apply` sees every frame that reaches the files."""
 
-    def __init__(self, platter, world):
-        self.platter, self.world = platter, world
+    def __init__(self, node):
+        self.node_id, self.platter, self.world = node.id, node.platter, node.world
         self.is_syncing = self.is_checkpointing = self.is_installing = self.is_noting = self.is_full = False
         self.jobs = []  # of (time, function)
         self.incoming = None
@@ -115,6 +116,8 @@ class Storage:
         self.ahead_through = self.last.position
 
     def _set_synced(self, frame):
+        for position in range(max(self.synced, self.checkpointed) + 1, frame.position + 1):
+            self.world.journal.disks[self.key(position)].add(self.node_id)
         self.last_synced, self.platter.synced, self.is_syncing = frame, frame.position, False
 
     def _later(self, seconds, function):

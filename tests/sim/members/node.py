@@ -59,7 +59,7 @@ class Node:
 
     def start(self, role, duty):
         world, options = self.world, Options("", "group", self.id, role)
-        self.storage = Storage(self.platter, world)
+        self.storage = Storage(self)
         if role == control.PRIMARY:
             self.machine = Primary(options, duty, self.storage, LIMITS, world.random.getrandbits(64), world.now)
         else:
@@ -112,7 +112,7 @@ class Node:
             return
         machine.advance(now)
         if self.is_primary and machine.wants_files:
-            self.files = Files(lambda position: self.world.on_synced(self.storage.key(position)))
+            self.files = Files(lambda position: self.world.on_synced(self, self.storage.key(position)))
             self.world.on_mount(self)
             machine.attach(self.files)
             machine.advance(now)

@@ -1,6 +1,7 @@
 """Three members, an app, faults, and a double of the cluster state that takes random steps under the real rules.
 
 The checks run all the time:
+- A sync returns only when two disks have its frame, unless the primary is alone.
 - Every sync that has returned is in the log of each later primary when it mounts.
 - All stores apply the same frame at each position, so they hold only committed frames.
 - A store's files are exactly what its own log gives.
@@ -61,7 +62,10 @@ class World:
 
     # The checks.
 
-    def on_synced(self, key):
+    def on_synced(self, node, key):
+        disks = self.journal.disks[key]
+        is_replicated = node.machine.duty.is_alone or len(disks) > 1
+        assert node.id in disks and is_replicated, "a sync returned although its frame was not committed"
         self.synced.append(key)
 
     def on_apply(self, key):

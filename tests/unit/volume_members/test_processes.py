@@ -152,6 +152,7 @@ FAULTS = ("standby", "failover", "restart", "paused standby", "deposed", "all", 
 
 
 @pytest.mark.nightly_except("few")
+@pytest.mark.deadline(sized(900, full=3600))
 @pytest.mark.parametrize("faults", [FAULTS[:3], FAULTS * sized(4, full=30)], ids=["few", "many"])
 async def test_sqlite_keeps_every_commit_while_members_are_killed(tmp_path, faults):
     chance, writers = random.Random(), Writers()

@@ -5,12 +5,16 @@ from __future__ import annotations
 import shutil
 import signal
 import time
+from contextlib import ExitStack
 
 import pytest
 
 from bench.meshes import scratch
+from daemon.config.home import Home
+from daemon.local.app_processes import stop_shims
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.leftovers import members_in
+from tests.e2e.mounts import fill, small_disk
 from tests.e2e.namespaces import missing, network_cluster
 from tests.e2e.notes_app import Writer, ask, writers
 from tests.e2e.ordinary_user import OWNER, as_ordinary_user
@@ -99,6 +103,9 @@ def test_a_restart_of_the_daemon_leaves_the_app_and_its_primary_running(mesh):
             assert standby.up().status == 0
             assert wait_for_copies(mesh, 3)[0] is primary
             check(writer, standby)
+        stop_daemon(primary)
+        assert stop_shims(Home(primary.home))  # as `service uninstall` and `disk move` do
+        assert not members_in(primary.home)
 
 
 @pytest.mark.nightly
@@ -149,6 +156,24 @@ def test_down_and_a_shutdown_hand_over_and_a_removal_deletes_the_stores(mesh, tm
         run(standby, "volumes", "rm", APP, "--yes")
         wait_until("the stores are deleted", lambda: not list(mesh.folder.glob("*/volumes/*/stores/*")))
         assert not members_in(mesh.folder)
+
+
+@pytest.mark.nightly
+def test_a_primary_whose_disk_is_full_is_replaced_and_rejoins(mesh):
+    with logs_on_failure(mesh), ExitStack() as disks:
+        for node in mesh.start(3):
+            disks.enter_context(small_disk(node.home / "volumes", 400 << 20))
+        deploy(mesh.nodes[0], mesh.folder)
+        primary, standby, _ = wait_for_copies(mesh, 3)
+        with Writer(mesh, APP, per_node=True) as writer:
+            writer.wait_for_more()
+            filler = fill(primary.home / "volumes")
+            wait_until("a standby has taken over", lambda: ask(standby, APP, "/node") != primary.name, 180)
+            writer.wait_for_more()
+            check(writer, standby)
+            filler.unlink()
+            assert primary in wait_for_copies(mesh, 3)[1:]
+            assert not writer.overlaps
 
 
 @pytest.mark.nightly

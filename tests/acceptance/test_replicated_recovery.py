@@ -148,7 +148,7 @@ def test_a_drained_standby_can_be_removed_and_each_command_names_the_stores(mesh
     with logs_on_failure(mesh):
         primary, standby, last = start(mesh, 3)
         ask(primary, APP, "/add/1")
-        assert "failover is automatic" in ok(last, "apps", "status", APP).out
+        assert "failover is automatic" in ok(last, "apps", "show", APP).out
         assert "this node can mount replicated volumes" in last.run("doctor").out
         checked = wait_until("the primary can stop", lambda: ok(primary, "health", "--can-stop"), 120)
         assert "notes starts again on a standby" in checked.out + checked.err
@@ -176,8 +176,8 @@ def test_the_stores_move_to_a_data_disk():
                 wait_for_copies(mesh, 2)
                 writer.wait_for_more()
                 check(writer, node)
-        kinds = {each["kind"]: each for each in ok(nodes[0], "disk", "--json").json["kinds"]}
-        assert kinds["volumes"]["used_bytes"] >= 64 << 20
+        kinds = {each["kind"]: each for each in ok(nodes[0], "disk", "--json").json["nodes"][0]["kinds"]}
+        assert kinds["volumes"]["size_bytes"] >= 64 << 20
         assert "kept_stores" not in listed(nodes[0])
 
 

@@ -53,7 +53,7 @@ async def add_volumes(services: Services, plan: Plan) -> None:
 
 async def _add_stores(services: Services, plan: Plan, app: str) -> bool:
     """Add a forced recovery from another node's store. Return False if the snapshots must serve instead."""
-    from daemon.apps.volumes.stores.recovery import plan_forced_recovery
+    from daemon.deploys.steps.store_recovery import plan_forced_recovery
 
     _, choice = await plan_forced_recovery(services, app)
     if choice.member is None:
@@ -68,7 +68,7 @@ async def _add_stores(services: Services, plan: Plan, app: str) -> bool:
 
 
 async def _recover_from_store(services: Services, plan: Plan, app: str) -> str:
-    from daemon.apps.volumes.stores.recovery import force_primary, plan_forced_recovery
+    from daemon.deploys.steps.store_recovery import force_primary, plan_forced_recovery
 
     record = services.ledger.state.volumes.apps.get(app)
     if record is None or record.node != plan.member.node_id:

@@ -35,7 +35,7 @@ async def choose(services: Services, record: AppVolumes) -> Choice | None:
     """Choose between this node's store and the snapshots. Return None for plain volumes. It needs no quorum."""
     if record.replication is None:
         return None
-    from daemon.apps.volumes.stores.recovery import plan_forced_recovery
+    from daemon.deploys.steps.store_recovery import plan_forced_recovery
 
     return (await plan_forced_recovery(services, record.app))[1]
 
@@ -66,7 +66,7 @@ async def take_over(services: Services, app: str, lost: Member) -> str:
 
 
 async def _force(services: Services, app: str, lost: Member) -> str:
-    from daemon.apps.volumes.stores.recovery import force_primary, plan_forced_recovery
+    from daemon.deploys.steps.store_recovery import force_primary, plan_forced_recovery
 
     record = services.ledger.state.volumes.apps.get(app)
     if record is None or record.replication is None:

@@ -8,7 +8,7 @@ from consensus.ledger.features.replica_sets import Member
 from daemon.api.services import Services
 from daemon.apps.volumes.stores.choice import Choice
 from daemon.apps.volumes.stores.health import Health
-from daemon.apps.volumes.stores.recovery import force_primary, plan_forced_recovery
+from daemon.deploys.steps.store_recovery import force_primary, plan_forced_recovery
 from daemon.deploys.steps.volume_progress import Progress
 from daemon.documents.volumes import CopyState, VolumeCopy, VolumeProgress, VolumeReplication
 from daemon.web.answers import Lines

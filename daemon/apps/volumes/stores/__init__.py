@@ -1,1 +1,1 @@
-"""The stores of replicated volumes as their owner sees them: their health, their recovery and their export."""
+"""The stores of replicated volumes as their owner sees them: their health, their comparison and their export."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import trio
 
 from consensus.ledger.features.replica_sets import Member
@@ -15,11 +13,9 @@ from daemon.apps.volumes.stores.overview import healths_of
 from daemon.apps.volumes.warnings import current_view, is_up
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.components import AppComponents
 from mesh.errors import ConflictError, FreecloudError, UnavailableError
 from mesh.names import NodeId
-
-if TYPE_CHECKING:
-    from daemon.deploys.components import AppComponents
 
 INSPECT_S = 30.0
 

@@ -61,6 +61,7 @@ def test_no_synced_write_is_lost_and_the_members_heal():
     assert set(steps) >= {*Step} - {Step.SWAP, Step.CONVERT, Step.RELOCATE, Step.RESUME}
 
 
+@pytest.mark.nightly
 def test_no_synced_write_is_lost_in_a_mesh_with_a_main_node():
     steps = Counter()
     for seed in range(simulator_seeds() // 2):
@@ -68,6 +69,7 @@ def test_no_synced_write_is_lost_in_a_mesh_with_a_main_node():
     assert steps[Step.PROMOTE] and steps[Step.DETACH]
 
 
+@pytest.mark.nightly
 def test_an_app_that_may_not_fail_over_never_runs_twice():
     steps = Counter()
     for seed in range(simulator_seeds() // 2):
@@ -82,14 +84,13 @@ def test_an_app_that_may_not_fail_over_never_runs_twice():
     ("safeguard", "failure"),
     [
         ("promotes_furthest", "an acknowledged commit was lost"),
-        ("barrier_before_confirming", "an acknowledged commit was lost"),
         ("restart_raises_epoch", "two frames have one id"),
         ("alone_needs_entry", "an acknowledged commit was lost|a replaced primary has completed a sync"),
     ],
 )
 def test_the_simulation_notices_a_missing_safeguard(safeguard, failure):
     def run_seeds():
-        for seed in range(40):
+        for seed in range(300):
             VolumeWorld(seed, 3, StoreRules(**{safeguard: False})).run(FAULTY_S)
 
     with pytest.raises(AssertionError, match=failure):
@@ -108,6 +109,23 @@ def test_only_the_standbys_fence_a_primary_that_has_lost_the_leader(is_fenced):
     assert world.record.node != node.id and node.has_runs
 
 
+@pytest.mark.parametrize("needs_barrier", [True, False])
+def test_a_new_standby_is_not_promoted_before_a_barrier(needs_barrier):
+    world = calm(2, seconds=0)
+    world.rules = StoreRules(barrier_before_confirming=needs_barrier)
+    while not world.server.replicas:
+        world.run(TICK_S)
+        assert world.now < 30
+    node = primary_node(world)
+    standby_nodes(world)[0].until["slow"] = inf
+    del world.folder_of(world.server.standby).wal[len(world.acknowledged) - 1 :]  # it was a little behind
+    world.run(2)
+    world.kill(node, inf)
+    with nullcontext() if needs_barrier else pytest.raises(AssertionError, match="an acknowledged commit was lost"):
+        world.run(20)
+    assert (world.record.node == node.id) == needs_barrier
+
+
 NODES = st.lists(
     st.just("always-on") | st.sampled_from((*ROLES, "no FUSE", "excluded", "crowded")),
     min_size=1,
@@ -115,7 +133,7 @@ NODES = st.lists(
 )
 
 
-@settings(max_examples=sized(10, full=600), deadline=None, derandomize=True, database=None)
+@settings(max_examples=sized(5, full=600), deadline=None, derandomize=True, database=None)
 @given(roles=NODES, seed=st.integers(0, 20), has_settled=st.booleans())
 def test_the_planner_reaches_a_fixed_point(roles, seed, has_settled):
     world = calm(len(roles), seed=seed, seconds=30 if has_settled else 0)
@@ -278,6 +296,7 @@ def test_a_failover_waits_while_the_furthest_standby_cannot_run_the_app():
     assert world.record.node == furthest.id and commits_within(world, 1)
 
 
+@pytest.mark.nightly
 def test_a_standby_leaves_if_its_node_stays_unable_to_run_the_app_and_returns_when_it_can():
     world = calm(3)
     crowded, other = standby_nodes(world)
@@ -330,6 +349,7 @@ def test_standbys_are_near_the_primary():
     assert standby_nodes(world) == [nearer, near]
 
 
+@pytest.mark.nightly
 def test_a_fault_that_follows_the_app_moves_it_ever_more_rarely():
     world = calm(3)
     for _ in range(round(900 / TICK_S)):

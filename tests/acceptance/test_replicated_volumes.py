@@ -29,6 +29,7 @@ from tests.e2e.replicated_volumes import (
     wait_for_copies,
 )
 from tests.e2e.shutdown import AS_SERVICE, shutting_down
+from tests.tools.restic import search_path
 
 pytestmark = pytest.mark.deadline(600)
 
@@ -131,7 +132,7 @@ def test_a_killed_primary_starts_again_and_a_missing_store_is_not_replaced_by_an
 
 @pytest.mark.nightly
 def test_down_and_a_shutdown_hand_over_and_a_removal_deletes_the_stores(mesh, tmp_path):
-    mesh.environment |= AS_SERVICE | {"PATH": f"{tmp_path}:/usr/local/bin:/usr/bin:/bin"}
+    mesh.environment |= AS_SERVICE | {"PATH": f"{tmp_path}:{search_path()}"}
     with logs_on_failure(mesh):
         start(mesh, 3)
         with Writer(mesh, APP, per_node=True) as writer:
@@ -223,7 +224,8 @@ def test_an_isolated_node_stops_the_app_before_another_starts_it():
 @pytest.mark.default_timing
 def test_the_nodes_of_an_ordinary_user_fail_over(mesh, tmp_path):
     shutil.chown(mesh.folder, OWNER, OWNER)
-    mesh.environment["HOME"], mesh.prefix = str(mesh.folder), as_ordinary_user(tmp_path / "etc", has_fuse=True)
+    mesh.environment |= {"HOME": str(mesh.folder), "FREECLOUD_PACKAGE_MIRROR": "none"}
+    mesh.prefix = as_ordinary_user(tmp_path / "etc", has_fuse=True)
     with logs_on_failure(mesh):
         old, standby, _ = start(mesh, 3)
         with Writer(mesh, APP, per_node=True) as writer:

@@ -246,8 +246,9 @@ async def export_volume(call: Call) -> Content:
         name = requests.choose_name(app, parts, name, f" in snapshot {number}")
         source = partial(services.volumes.export, record, parts[name])
     elif stores := _kept_stores(services, app, folder):
-        store, record = stores[0].copy, view.volumes.get(app)
-        name = name or requests.choose_name(app, [each.name for each in record.volumes] if record else [], None)
+        store = stores[0].copy
+        volumes = view.volumes[app].volumes if app in view.volumes else ()
+        name = name or requests.choose_name(app, [each.name for each in volumes], None)
         if not re.fullmatch(NAME, name):
             raise UsageError(f"invalid volume name {name[:80]!r}")
         _require_up(view, store.node, f"the kept store of {app}")

@@ -67,7 +67,7 @@ class Mount(NamedTuple):
     point: str
     first_id: int
     id_count: int
-    first_group: int | None = None
+    first_group: int
 
 
 class Options(NamedTuple):

@@ -30,9 +30,8 @@ FIRST_COOKIE = 16
 _INSERTIONS = {name: table.insertion() for name, table in tables.TABLES.items()}
 _LISTING = """
 SELECT names.*, inodes.mode FROM names INDEXED BY listings LEFT JOIN inodes ON inodes.number = names.inode
-WHERE names.parent = ? AND cookie > ? ORDER BY cookie LIMIT ?
+WHERE names.parent = ? AND cookie < ? ORDER BY cookie DESC LIMIT ?
 """
-_REVERSE_LISTING = _LISTING.replace("cookie > ? ORDER BY cookie", "cookie < ? ORDER BY cookie DESC")
 
 
 class Entry(NamedTuple):
@@ -106,16 +105,9 @@ class Meta:
         row = self.checked_row("SELECT * FROM names WHERE parent = ? AND name = ?", (parent, name))
         return None if row is None else row[2]
 
-    def entries(self, parent: int, after_cookie: int, limit: int) -> list[Entry]:
-        """List a directory from a cookie on; 0 is the start. An entry whose inode is not set yet has mode 0."""
-        return self._entries(_LISTING, (parent, after_cookie, limit))
-
     def entries_before(self, parent: int, cookie: int, limit: int) -> list[Entry]:
-        """List a directory like `entries`, but from its newest name to its oldest."""
-        return self._entries(_REVERSE_LISTING, (parent, cookie, limit))
-
-    def _entries(self, statement: str, values: Row) -> list[Entry]:
-        rows = self.query(statement, values)
+        """List a directory from its newest name below a cookie. An entry whose inode is not set yet has mode 0."""
+        rows = self.query(_LISTING, (parent, cookie, limit))
         for row in rows:
             self.check(row[:-1])
         return [Entry(cookie, name, inode, mode or 0) for _, name, inode, cookie, _, mode in rows]

@@ -55,7 +55,7 @@ class Group:
 
     async def start(self, name: str) -> MemberProcess:
         role = control.PRIMARY if name == self.primary_id else control.FOLLOWER
-        mount = Mount(str(self.point), 0, 65536)
+        mount = Mount(str(self.point), 0, 65536, 0)
         options = Options(str(self.folder / name), GROUP, name, role, mount, name in self.joiners, **self._options)
         self.processes[name] = await MemberProcess.start(options, self.duty(), os.environ, self.program)
         return self.processes[name]

@@ -114,7 +114,7 @@ class Model:
         """Assert that an exact store equals the model, has no other data, and finds no damage in itself."""
         meta = store.meta
         assert {row[0]: Inode(*row[:-1]) for row in meta.rows(tables.INODES, (), -1)} == self.inodes
-        assert {entry.name: entry.inode for entry in meta.entries(ROOT, 0, -1)} == self.names
+        assert {entry.name: entry.inode for entry in meta.entries_before(ROOT, 1 << 62, -1)} == self.names
         assert {row[:2]: row[2] for row in meta.rows(tables.XATTRS, (), -1)} == self.xattrs
         for number in self.names.values():
             stored = store.read(number, 0, FILE_BYTES_MAX).rstrip(b"\0")

@@ -205,10 +205,10 @@ def test_inode_numbers_are_not_used_again(store: Store) -> None:
 
 
 def test_a_listing_keeps_its_place_while_names_change(store: Store) -> None:
-    commit(store, [file_inode(2), file_inode(3), *(SetName(ROOT, name, 2) for name in (b"d", b"c", b"b", b"a"))])
-    first_page = store.meta.entries(ROOT, 0, 2)
+    commit(store, [file_inode(2), file_inode(3), *(SetName(ROOT, name, 2) for name in (b"a", b"b", b"c", b"d"))])
+    first_page = store.meta.entries_before(ROOT, 1 << 62, 2)
     commit(store, [RemoveName(ROOT, b"c"), SetName(ROOT, b"d", 3), SetName(ROOT, b"b", 3)])
-    rest = store.meta.entries(ROOT, first_page[-1].cookie, 10)
+    rest = store.meta.entries_before(ROOT, first_page[-1].cookie, 10)
     assert [entry[1:3] for entry in first_page + rest] == [(b"d", 2), (b"c", 2), (b"b", 3), (b"a", 2)]
 
 

@@ -10,6 +10,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from bench.samples import NotMeasuredError
+from daemon.local.app_processes import MEMBER
 
 TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
 PROC = Path("/proc")
@@ -53,6 +54,8 @@ def tree(everything: dict[int, Process], daemon: int, home: Path) -> dict[int, P
     for process in everything.values():
         if is_shim(process, home):
             parts[process.pid] = Part.SHIM
+        elif is_volume_member(process, home):
+            parts[process.pid] = Part.DAEMON
     while True:
         grown = {
             process.pid: Part.DAEMON if parts[process.parent] is Part.DAEMON else Part.APP
@@ -70,6 +73,11 @@ def is_shim(process: Process, home: Path) -> bool:
     return any(
         word.endswith("/shim.py") and Path(folder).is_relative_to(home) for word, folder in itertools.pairwise(words)
     )
+
+
+def is_volume_member(process: Process, home: Path) -> bool:
+    """Check for the process of a replicated volume's store in this home, which is not the daemon's child."""
+    return MEMBER in process.words and Path(process.words[-1]).is_relative_to(home)
 
 
 def after_name(stat: str) -> list[str]:

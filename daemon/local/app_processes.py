@@ -28,7 +28,7 @@ def shims_of(home: Home) -> list[int]:
 
 def members_of(home: Home) -> list[int]:
     """Return the pids of the processes whose store of replicated volumes is in this state directory."""
-    return _processes_of(home, lambda words: words[-3:-1] == ["-m", MEMBER])
+    return _processes_of(home, lambda words: words[-2:-1] == [MEMBER])
 
 
 def _processes_of(home: Home, is_wanted: Callable[[list[str]], bool]) -> list[int]:

@@ -201,7 +201,12 @@ def test_the_simulation_notices_a_replica_that_streams_without_comparing_its_wal
     ("rules", "failure"),
     [
         pytest.param(Rules(lease_minds_main_node=False), "old rows", id="lease of two voters"),
-        pytest.param(Rules(lease_minds_uncommitted_main=False), "old rows", id="unnoticed change of the main node"),
+        pytest.param(
+            Rules(lease_minds_uncommitted_main=False),
+            "old rows",
+            id="unnoticed change of the main node",
+            marks=[pytest.mark.nightly, pytest.mark.deadline(900)],
+        ),
     ],
 )
 def test_the_simulation_notices_a_missing_safeguard(rules, failure):

@@ -41,7 +41,7 @@ def services_of(
         members={each.node_id: each for each in members},
         assignments={},
         outs={},
-        volumes=SimpleNamespace(apps={}, leftovers=()),
+        volumes=SimpleNamespace(apps={}, leftovers=(), retired=()),
         postgres=SimpleNamespace(server=None),
     )
     seen = {

@@ -65,7 +65,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         identity=SimpleNamespace(node_id=me.node_id),
         ledger=SimpleNamespace(
             state=SimpleNamespace(
-                volumes=SimpleNamespace(apps={}, leftovers=()),
+                volumes=SimpleNamespace(apps={}, leftovers=(), retired=()),
                 postgres=SimpleNamespace(server=None),
                 members={first.node_id: first},
                 active_members=lambda: {first.node_id: first},

@@ -62,10 +62,10 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
     PackageLock: ("key files notes", {"created_ms": HISTORY}),
     DependencyLock: ("key app refresh_id bundles title listing file_name content", {"used_ms": HISTORY}),
-    VolumesSnapshot: ("apps", {"leftovers": NODES, "outcomes dead_repositories": HISTORY}),
+    VolumesSnapshot: ("apps", {"leftovers retired": NODES, "outcomes dead_repositories": HISTORY}),
     AppVolumes: (
         "app node volumes port",
-        {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem": NODES},
+        {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem replication": NODES},
     ),
     PostgresSnapshot: ("server databases", {"retired": NODES, "dead_archives unfinished unbound_apps": HISTORY}),
     Server: (

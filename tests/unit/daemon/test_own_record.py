@@ -32,6 +32,7 @@ class Facts:
     members: dict[NodeId, object] = field(default_factory=dict)
     apps: dict[str, App] = field(default_factory=dict)
     releases: dict[tuple[str, int], Release] = field(default_factory=dict)
+    volumes: SimpleNamespace = field(default_factory=lambda: SimpleNamespace(apps={}))
     bundles: tuple[str, ...] = ()
 
     @property

@@ -304,7 +304,7 @@ NEVER_MET = {
 }
 """Documents that an idle, healthy mesh of always-on nodes of one version, with plain apps, never returns."""
 
-OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
+OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)} | {"VolumeLoss"}
 """Volumes need restic, so the tests that use tests/e2e/volume_commands.py check these documents and commands."""
 
 OF_PROJECTS = {

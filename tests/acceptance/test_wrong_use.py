@@ -177,7 +177,7 @@ def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tm
     moves_data = words == ("disk", "move")  # it also works while the node is stopped
     arguments = [str(tmp_path / "data")] if moves_data else arguments_of(parser, tmp_path)
     done = run_forked(*words, *arguments, home=home, stdin="value\n", extra=NO_PROVIDERS)
-    if words in READS_ARCHIVES:
+    if words in READS_ARCHIVES or words == ("volumes", "extract"):
         one_line(done, 3, "nothing does not exist")
     elif moves_data:
         one_line(done, 3, f"no node in {home}", "freecloud up")

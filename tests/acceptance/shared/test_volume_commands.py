@@ -1,5 +1,6 @@
 """`freecloud volumes` on an app that keeps notes in SQLite. Each command's JSON is checked against its schema."""
 
+import json
 import sqlite3
 import tarfile
 from contextlib import closing
@@ -9,6 +10,7 @@ from tests.e2e.cluster import wait_until
 from tests.e2e.notes_app import ask, deploy
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import require_restic
+from tests.tools.schema_check import misfits_printed
 
 
 def test_notes_survive_a_restart_a_restore_an_import_a_move_and_the_apps_removal(mesh, node, tmp_path):
@@ -38,6 +40,10 @@ def test_notes_survive_a_restart_a_restore_an_import_a_move_and_the_apps_removal
     assert moved["node"] != imported["node"]
     assert moved["downtime_s"] is not None
     assert notes("/notes") == [1, 2, 3, 4]
+    status = node.run("status", "--json").out
+    assert not misfits_printed("status", status)
+    losses = json.loads(status)["tolerance"]["volumes"]
+    assert [each["node"] for each in losses if "notes" in each["lose_writes"]] == [moved["node"]]
 
     other = next(each for each in mesh.nodes if each.name != moved["node"])
     assert "has the volumes of notes" in other.run("nodes", "remove", moved["node"]).err

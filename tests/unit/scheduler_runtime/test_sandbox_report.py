@@ -159,6 +159,7 @@ def doctor(sandbox: str, report: SandboxReport) -> list[tuple[bool, str]]:
         "/v1/status": {"node": node, "quorum": {"has_quorum": True}, "warnings": report.warnings()},
         "/v1/nodes": {"nodes": []},
         "/v1/ingress": {"redirect_loops": []},
+        "/v1/replication/support": {"steps": [], "needed_by": []},
         "/v1/certificate": {"source": "none", "expires_at": None, "warnings": []},
     }
     client = SimpleNamespace(get=answers.__getitem__, call=lambda *_, timeout: {"available": True, "steps": []})

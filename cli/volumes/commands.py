@@ -58,7 +58,7 @@ def _add_transfers(place: Any) -> None:
     about(load, "--to", "node", metavar="NODE", help="preferred node, if the app has no volumes yet")
     confirmation.add_flags(load, "replacing the content")
     summary = "copy a replicated volume's files out of a store on this disk; needs no running node"
-    example = "freecloud volumes extract ./volumes/notes/stores/3f9a ./notes"
+    example = "freecloud volumes extract notes/stores/3f9a ./notes"
     extract = verb(place, "extract", summary, extraction.extract, example)
     extract.add_argument("store", metavar="STORE", help="a folder in volumes/APP/stores of a node's state directory")
     extract.add_argument("folder", metavar="FOLDER", help="a new or empty folder, which gets a folder for each volume")

@@ -8,7 +8,7 @@ import shutil
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.e2e.cluster import wait_until
@@ -49,7 +49,9 @@ def fill(folder: Path) -> Path:
     """Take all the room that is left there; removing the returned file gives it back."""
     filler = folder / "filler"
     piece = bytes(64 * 1024)
-    with filler.open("wb", buffering=0) as file:
+    with filler.open("ab", buffering=0) as file:
+        with suppress(OSError):  # the writes take the rest
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(folder).free)
         while piece:
             try:
                 file.write(piece)

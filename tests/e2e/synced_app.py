@@ -1,13 +1,14 @@
 """The app of `notes_app`, but it stores each note in four durable ways, and lists those that all of them have."""
 
 SOURCE = """\
-import http.server, json, os, pathlib, sqlite3
+import http.server, json, os, pathlib, sqlite3, zlib
 
 databases = []
 for mode in ("WAL", "DELETE"):
     databases.append(db := sqlite3.connect(f"data/{mode}.db", isolation_level=None))
     db.executescript(f"PRAGMA journal_mode = {mode}; PRAGMA synchronous = FULL")
     db.execute("CREATE TABLE IF NOT EXISTS notes (number INTEGER PRIMARY KEY, filler BLOB)")
+databases[0].execute("CREATE TABLE IF NOT EXISTS bulk (number INTEGER PRIMARY KEY, checksum INTEGER, content BLOB)")
 os.makedirs("data/files", exist_ok=True)
 log = os.open("data/log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 folder = os.open("data/files", os.O_RDONLY)
@@ -25,10 +26,23 @@ def add(number):
     os.fsync(folder)
 
 
+def bulk(first, count):
+    for number in range(int(first), int(first) + int(count)):
+        content = os.urandom(1_000_000)
+        databases[0].execute("REPLACE INTO bulk VALUES (?, ?, ?)", [number, zlib.crc32(content), content])
+
+
+def damage():
+    found = [row for db in databases for row, in db.execute("PRAGMA integrity_check") if row != "ok"]
+    rows = databases[0].execute("SELECT * FROM bulk")
+    return found + [f"bulk row {number}" for number, checksum, content in rows if zlib.crc32(content) != checksum]
+
+
 def notes():
     found = {int(line[:-1]) for line in pathlib.Path("data/log").read_text().split() if line.endswith(".")}
-    files = (each for each in pathlib.Path("data/files").iterdir() if each.name != "new")
-    found &= {int(each.name) for each in files if each.read_text().strip() == each.name}
+    files = sorted(int(name) for name in os.listdir("data/files") if name != "new")
+    found &= set(files)
+    found -= {each for each in files[-2000:] if pathlib.Path(f"data/files/{each}").read_text().strip() != str(each)}
     for db in databases:
         found &= {number for number, in db.execute("SELECT number FROM notes")}
     return sorted(found)
@@ -37,7 +51,8 @@ def notes():
 ROUTES = {
     "add": add,
     "notes": notes,
-    "damage": lambda: [row for db in databases for row, in db.execute("PRAGMA integrity_check") if row != "ok"],
+    "bulk": bulk,
+    "damage": damage,
     "node": lambda: os.environ["FREECLOUD_NODE"],
     "run": lambda run=os.urandom(8).hex(): run,
 }

@@ -127,6 +127,7 @@ class SqlSession:
             if state.bearings.read_level not in NEWEST:
                 raise
             await self._see_newest()
+            state.tools.runner.refuse_cancelled()
             if before is not None and state.catalog.version == before.version:
                 raise
         return await self.understood(text, parameter_types)

@@ -274,7 +274,9 @@ async def understand[T](text: str, job: Callable[[], T], runner: Runner) -> T:
     if len(text) <= SHORT_TEXT:
         with suppress(CpuBudgetExceeded):
             return call_briefly(job, (), UNDERSTOOD_S)
-    return await runner.run(job, is_long=True)
+    result = await runner.run(job, is_long=True)
+    runner.refuse_cancelled()  # the job may have been past its last safe point, and the next step forgets a cancel
+    return result
 
 
 def make_plan(

@@ -18,7 +18,7 @@ from bench.sql_hostile import STATEMENTS
 from query.context.interrupts import CpuBudget, CpuBudgetExceeded, call_briefly, run_until
 from query.errors import SqlError
 from query.execution.fairness import PASSES, SlowStatements, spare_a_processor
-from query.execution.planning.plans import understand
+from query.execution.planning.plans import SHORT_TEXT, understand
 from query.execution.runner import NeedsWorker, Runner
 from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
@@ -208,6 +208,12 @@ async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
         await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), SlowStatements()))
         == "aside"
     )
+
+
+async def test_a_cancel_at_the_end_of_planning_in_a_thread_is_not_lost() -> None:
+    runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), SlowStatements())
+    with pytest.raises(SqlError, match="canceling statement due to user request"):
+        await understand(" " * (SHORT_TEXT + 1), lambda: trio.from_thread.run_sync(runner.cancel), runner)
 
 
 @pytest.mark.parametrize(

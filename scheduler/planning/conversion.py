@@ -1,7 +1,6 @@
 """Decides when an app's volumes go into a store or leave it, because the manifest's `replicate` asks for that. No I/O.
 
-A store is made once, from plain folders. To change which volumes it has, a move to their own node turns them back into
-plain folders, and a new conversion follows.
+A conversion makes the store from plain folders. Later, a move on their own node takes single volumes into it or out.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]
     The volumes that the manifest does not name join if all others do, because a plain one would prevent a failover.
     """
     specs = _specs(view, record.app)
-    takes_unnamed = record.replication is None and bool(specs) and all(s.wants_replication for s in specs.values())
+    takes_unnamed = bool(specs) and all(s.wants_replication for s in specs.values())
     names = []
     for volume in record.volumes:
         if (spec := specs.get(volume.name)) is None:
@@ -49,21 +48,32 @@ def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]
     return tuple(names)
 
 
-def due_kind(view: ClusterView, record: AppVolumes) -> OperationKind | None:
-    """Return the operation that brings the volumes nearer to their manifest, if they differ from it."""
-    stored = tuple(volume.name for volume in record.volumes if volume.is_replicated)
-    if names_to_replicate(view, record) == stored:
+def due_operation(view: ClusterView, record: AppVolumes) -> VolumeOperation | None:
+    """Return the operation that brings the volumes nearer to their manifest, if they differ from it. It has no id.
+
+    Volumes join before others leave, so that the store and its standbys last.
+    """
+    wanted = names_to_replicate(view, record)
+    joining = tuple(each.name for each in record.volumes if each.name in wanted and not each.is_replicated)
+    leaving = tuple(each.name for each in record.volumes if each.name not in wanted and each.is_replicated)
+    if not joining and not leaving:
         return None
-    return OperationKind.CONVERT if record.replication is None else OperationKind.MOVE
+    if record.replication is None:
+        return VolumeOperation("", OperationKind.CONVERT, record.node, joining)
+    return VolumeOperation("", OperationKind.MOVE, record.node, joining or leaving, is_replicated=bool(joining))
+
+
+def due_kind(view: ClusterView, record: AppVolumes) -> OperationKind | None:
+    return None if (due := due_operation(view, record)) is None else due.kind
 
 
 def obstacle(view: ClusterView, record: AppVolumes) -> str:
     """Say what the owner must change before the due operation can begin; "" if it needs only time."""
-    names = names_to_replicate(view, record)
-    takes_out = any(each.is_replicated and each.name not in names for each in record.volumes)
-    if not takes_out and (why := mesh_obstacle(view, record)):
+    if (due := due_operation(view, record)) is None:
+        return ""
+    if due.kind is OperationKind.CONVERT and (why := mesh_obstacle(view, record)):
         return why
-    return _snapshot_obstacle(view, record)
+    return _snapshot_obstacle(view, record, due.names)
 
 
 def last_failure(view: ClusterView, record: AppVolumes) -> str:
@@ -90,12 +100,11 @@ def mesh_obstacle(view: ClusterView, record: AppVolumes) -> str:
     return f"no other node can hold a standby: {Unplaced(refusals)}" if all(why for _, why in refusals) else ""
 
 
-def _snapshot_obstacle(view: ClusterView, record: AppVolumes) -> str:
+def _snapshot_obstacle(view: ClusterView, record: AppVolumes, affected: tuple[str, ...]) -> str:
     """The operation takes snapshots. An owner who has switched them off agrees by taking one after the deploy."""
     specs, app = _specs(view, record.app), view.apps.get(record.app)
     if app is None or (release := view.releases.get((app.name, serving_release(app) or app.current))) is None:
         return ""
-    affected = names_to_replicate(view, record) if record.replication is None else [v.name for v in record.volumes]
     recent = [
         each for each in record.snapshots if each.reason is Reason.MANUAL and each.created_ms >= release.created_ms
     ]
@@ -121,7 +130,7 @@ def _failures(view: ClusterView, record: AppVolumes) -> list[Outcome]:
 
 
 def is_conversion(record: AppVolumes, operation: VolumeOperation) -> bool:
-    """Check whether an operation puts volumes into a store, or takes them out of it on their own node."""
+    """Check whether an operation puts volumes into a store or takes them out of it, on their own node."""
     is_in_place = operation.kind is OperationKind.MOVE and operation.target == record.node
     return operation.kind is OperationKind.CONVERT or is_in_place
 

@@ -23,8 +23,7 @@ def summary(view: ClusterView, record: AppVolumes) -> tuple[list[str], list[str]
         elif kind is OperationKind.CONVERT:
             notices.append(f"the volumes of {record.app} are replicated after a snapshot and one short restart")
         else:
-            restarts = "two short restarts" if conversion.names_to_replicate(view, record) else "one short restart"
-            notices.append(f"the change of `replicate` takes effect after a snapshot and {restarts}")
+            notices.append("the change of `replicate` takes effect after a snapshot and one short restart")
     elif (replication := record.replication) is not None:
         places = ", ".join(view.name_of(each.node) for each in replication.chain)
         if replication.replicas:

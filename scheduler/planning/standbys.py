@@ -58,8 +58,8 @@ def failover_obstacle(view: ClusterView, record: AppVolumes) -> str:
     """Say why no standby may be promoted by itself; "" if one may. It reads only the cluster state."""
     if record.replication is None:
         return "its volumes are not replicated"
-    if plain := [volume.name for volume in record.volumes if not volume.is_replicated]:
-        return f"the volume {plain[0]} is not replicated"
+    if not record.allows_promotion:
+        return f"the volume {record.plain[0].name} is not replicated"
     return tie_of(known_users(view, record.app))
 
 

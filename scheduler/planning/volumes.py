@@ -13,6 +13,7 @@ from math import inf
 
 from consensus.ledger.features.volume_records import (
     AbortOperation,
+    AllowStranding,
     AppVolumes,
     BeginOperation,
     OperationKind,
@@ -170,17 +171,37 @@ class VolumePlanner:
                     self._entries.append(for_volumes(AbortOperation(record.app, record.operation.id, error)))
             elif record.replication is not None and (record.replication.is_held or record.replication.move):
                 continue  # the planner of its members is changing the primary
-            elif _has_standby(record) and (member.replaced_by or view.is_gone(record.node)):
-                continue  # a recovery from a snapshot would lose writes that the standby has
             elif member.replaced_by:  # `nodes replace` has left these volumes for the new machine
-                self._begin(record, OperationKind.RECOVER)
+                self._recover(record)
             elif view.is_gone(record.node):
                 self._fail_over(record)
+            elif record.replication is not None and record.replication.may_strand:
+                self._allow_stranding(record, is_allowed=False)
+            elif record.stranded:
+                self._recover_stranded(record)
             elif member.status is MemberStatus.DRAINING and not is_stopping(member):
                 self._drain(record)
             elif member.status is MemberStatus.ACTIVE and concerns_replication(view, record):
                 self._follow_replicate(record)
         return Plan(tuple(self._entries), tuple(self._reasons), self._next_check_s)
+
+    def _recover(self, record: AppVolumes) -> None:
+        """Continue without the volumes' node. A standby has writes that a recovery from snapshots would lose."""
+        if record.replication is None or not record.replication.replicas:
+            self._begin(record, OperationKind.RECOVER)
+        elif not record.allows_promotion:
+            self._allow_stranding(record, is_allowed=True)
+            self._note(record, "promote a standby, and recover the plain volumes on its node")
+
+    def _allow_stranding(self, record: AppVolumes, *, is_allowed: bool) -> None:
+        assert record.replication is not None
+        entry = AllowStranding(record.app, record.replication.id, record.replication.revision, is_allowed)
+        self._entries.append(for_volumes(entry))
+
+    def _recover_stranded(self, record: AppVolumes) -> None:
+        if not self._pauses_after_failure(record, OperationKind.RECOVER) and self._view.wall_ms:
+            self._propose(record, VolumeOperation("", OperationKind.RECOVER, record.node, record.stranded))
+            self._note(record, "recover the plain volumes from their snapshots")
 
     def _drain(self, record: AppVolumes) -> None:
         if leaves_by_promotion(self._view, record, self._landscape):
@@ -195,11 +216,11 @@ class VolumePlanner:
         from scheduler.planning import conversion
 
         view = self._view
-        if (kind := conversion.due_kind(view, record)) is None:
+        if (due := conversion.due_operation(view, record)) is None:
             return
         what = "replicate the volumes"
-        if kind is OperationKind.MOVE:
-            what = "turn the volumes into plain folders, because `replicate` has changed"
+        if due.kind is OperationKind.MOVE and not due.is_replicated:
+            what = "turn the volumes with `replicate: false` into plain folders"
         if why := conversion.obstacle(view, record):
             self._note(record, f"cannot {what}: {why}")
         elif pause_s := conversion.pause_s(view, record):
@@ -215,22 +236,21 @@ class VolumePlanner:
         elif view.facts(record.node).state is not MemberState.ALIVE or _has_ending_replica(view, record):
             self._note(record, f"{what} once {view.name_of(record.node)} is ready")
         elif view.wall_ms:
-            names = conversion.names_to_replicate(view, record) if kind is OperationKind.CONVERT else ()
-            self._propose(record, kind, record.node, names)
+            self._propose(record, due)
             self._note(record, f"{what}; the app restarts")
             self._is_converting = True
 
-    def _propose(self, record: AppVolumes, kind: OperationKind, target: NodeId, names: tuple[str, ...] = ()) -> None:
+    def _propose(self, record: AppVolumes, operation: VolumeOperation) -> None:
         seed = f"{record.app} {record.epoch} {self._view.wall_ms}".encode()
         id_ = hashlib.blake2b(seed, digest_size=8).hexdigest()
-        operation = VolumeOperation(id_, kind, target, names, is_automatic=True)
+        operation = replace(operation, id=id_, is_automatic=True)
         self._entries.append(for_volumes(BeginOperation(record.app, record.epoch, operation)))
 
     def _abort_reason(self, record: AppVolumes, operation: VolumeOperation) -> str:
         view, source = self._view, self._view.name_of(record.node)
         if view.is_gone(operation.target):
             return f"{view.name_of(operation.target)} went down"
-        if operation.kind is OperationKind.RECOVER:
+        if operation.kind is OperationKind.RECOVER and operation.target != record.node:
             return f"{source} came back" if operation.is_automatic and not view.is_gone(record.node) else ""
         return f"{source} went down" if view.is_gone(record.node) and operation.phase is not Phase.FINISHING else ""
 
@@ -239,6 +259,10 @@ class VolumePlanner:
         view, manifest = self._view, sharing.serving_manifest(self._view, record.app)
         if manifest is None or not manifest.failover_s or is_stopping(view.members[record.node]):
             return
+        has_standby = record.replication is not None and bool(record.replication.replicas)
+        if has_standby and record.allows_promotion:
+            return
+        restored = record.plain if has_standby else record.volumes
         users = {each.name: each for each in (*sharing.users_of(view, record.app), manifest)}
         if not any(wanted(view.apps[name], each) and not view.is_stopped(name) for name, each in users.items()):
             return
@@ -250,7 +274,7 @@ class VolumePlanner:
         left_s = manifest.failover_s - (0.0 if gone is None else view.now - gone.at)
         if not all(_stops_when_cut_off(view, each) for each in writers):
             self._note(record, "no failover, because a replica without `failover` may still be running")
-        elif not all(volume.snapshot for volume in record.volumes if _is_named(manifest, volume.name)):
+        elif not all(volume.snapshot for volume in restored if _is_named(manifest, volume.name)):
             self._note(record, "no failover, because a volume has no snapshot")
         elif left_s > 0 or jobs:
             self._note(
@@ -258,32 +282,33 @@ class VolumePlanner:
             )
             self._next_check_s = min(self._next_check_s, max(left_s, 1.0))
         else:
-            self._begin(record, OperationKind.RECOVER)
+            self._recover(record)
 
-    def _begin(self, record: AppVolumes, kind: OperationKind) -> None:
+    def _pauses_after_failure(self, record: AppVolumes, kind: OperationKind) -> bool:
         view = self._view
         last = next((each for each in reversed(view.volume_outcomes) if each.app == record.app), None)
         is_retry = last is not None and bool(last.error) and last.operation.kind is kind
         if last is not None and is_retry and 0 <= (waited_ms := view.wall_ms - last.ended_ms) < RETRY_MS:
             self._note(record, f"retry the {kind.value} of the volumes, which failed: {last.error}")
             self._next_check_s = min(self._next_check_s, (RETRY_MS - waited_ms) / 1000)
+            return True
+        return False
+
+    def _begin(self, record: AppVolumes, kind: OperationKind) -> None:
+        view = self._view
+        if self._pauses_after_failure(record, kind):
             return
         answer = choose_target(view, self._landscape, record.app, used_bytes(record))
         if not isinstance(answer, Placed):
             self._note(record, f"no other node can take the volumes: {answer}")
         elif view.wall_ms:
-            self._propose(record, kind, answer.node)
+            self._propose(record, VolumeOperation("", kind, answer.node))
             self._note(record, f"{kind.value} the volumes to {view.name_of(answer.node)}")
             for user in sharing.users_of(view, record.app):
                 self._landscape.add(answer.node, user.name, view.apps[user.name].current)
 
     def _note(self, record: AppVolumes, text: str) -> None:
         self._reasons.append(Reason(record.app, text))
-
-
-def _has_standby(record: AppVolumes) -> bool:
-    """Return whether another node has every synced write of all of an app's volumes."""
-    return record.replication is not None and record.is_fully_replicated and bool(record.replication.replicas)
 
 
 def concerns_replication(view: ClusterView, record: AppVolumes) -> bool:

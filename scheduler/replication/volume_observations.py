@@ -207,7 +207,7 @@ class VolumeObservations(Observations[StoreReport]):
         return self.is_damaged(member) and not self.is_damaged(self.group.primary)  # a copy has its source's damage
 
     def may_fail_over(self) -> bool:
-        return self.placement.may_fail_over and self.record.is_fully_replicated
+        return self.placement.may_fail_over and self.record.allows_promotion
 
     def may_promote(self, member: Member) -> bool:
         return self.can_run(member.node) and not self.current_report(member).is_incomplete

@@ -51,7 +51,7 @@ def fill_part(record: AppVolumes, name: str) -> SnapshotPart | None:
 
 def may_write(record: AppVolumes | None, me: NodeId, folders: Collection[str] = ()) -> bool:
     """Return whether the app may run on this node, with the folders of these names."""
-    if record is None or record.node != me or record.is_held:
+    if record is None or record.node != me or record.is_held or record.stranded:
         return False
     return {f"{volume.name}.{volume.folder}" for volume in record.volumes}.issuperset(folders)
 
@@ -72,13 +72,14 @@ def scheduled_specs(users: Collection[Manifest]) -> dict[str, VolumeSpec]:
 
 def volumes_to_save(record: AppVolumes, specs: Mapping[str, VolumeSpec], reason: Reason) -> list[Volume]:
     """Return the volumes that a snapshot includes. One that nobody asked for leaves out those with `snapshots: off`."""
-    if reason is Reason.RESTORE and record.operation is not None:
+    if reason in (Reason.RESTORE, Reason.MOVE) and record.operation is not None:
         return [volume for volume in record.volumes if volume.name in record.operation.names]
+    present = [volume for volume in record.volumes if not volume.is_stranded]
     if reason not in (Reason.SCHEDULE, Reason.CHANGE, Reason.DEPLOY):
-        return list(record.volumes)
+        return present
     return [
         each
-        for each in record.volumes
+        for each in present
         if (specs[each.name].snapshot_s if each.name in specs else each.snapshot or each.is_imported)
     ]
 

@@ -13,6 +13,7 @@ from consensus.ledger.features import replica_rules as rules
 from consensus.ledger.features.replica_sets import Keep, Member, Retired, Step
 from consensus.ledger.features.volume_records import (
     ID,
+    AllowStranding,
     AppVolumes,
     ChangeMembers,
     ConfirmBarrier,
@@ -46,7 +47,7 @@ class StoreMembers:
         group, what = record.replication, _what(record)
         if group is None:
             return conflict(what, "its volumes are not replicated")
-        if isinstance(entry, ChangeMembers | ForcePrimary):
+        if isinstance(entry, ChangeMembers | ForcePrimary | AllowStranding):
             if (entry.replication, entry.revision) != (group.id, group.revision):
                 return conflict(what, "they changed meanwhile")
         elif (entry.member, context.proposer) != (group.primary.id, group.primary.node):
@@ -64,6 +65,10 @@ class StoreMembers:
                 return replace(group, epoch=group.epoch + 1, revision=group.revision + 1)
             case SetOwners():
                 return replace(group, has_owners=entry.has_owners, revision=group.revision + 1)
+            case AllowStranding():
+                if group.is_held:
+                    return conflict(what, "its primary is being replaced")
+                return replace(group, may_strand=entry.is_allowed, revision=group.revision + 1)
 
     def _step(
         self, record: AppVolumes, group: Replication, entry: ChangeMembers, context: Context
@@ -71,7 +76,7 @@ class StoreMembers:
         change, step = entry.change, entry.change.step
         if step is Step.COPY and (refusal := self._refuse_new(record, group, change.member)):
             return refusal
-        if step in (Step.HAND_OVER, Step.CUT_OFF, Step.PROMOTE) and not record.is_fully_replicated:
+        if step in (Step.HAND_OVER, Step.CUT_OFF, Step.PROMOTE) and not record.allows_promotion:
             return conflict(_what(record), NOT_ALL)
         after = rules.after_step(group, change, context.index)
         if after is None:
@@ -101,8 +106,6 @@ class StoreMembers:
         retired = self._of(record.app, group.id)
         if not rules.is_recoverable(member, group.members, retired) or self._facts().active(member.node) is None:
             return missing(f"that store of {record.app} does not exist")
-        if member.node != record.node and not record.is_fully_replicated:
-            return conflict(_what(record), NOT_ALL)
         self._replace(record.app, group.id, rules.retired_after_recovery(retired, group, member.id, context.time_ms))
         return rules.after_recovery(group, replace(member, index=context.index), context.time_ms)
 

@@ -64,6 +64,7 @@ class Volume:
     used_bytes: int = 0
     is_imported: bool = False  # and not saved since
     is_replicated: bool = added(31, False)  # the folder is in the app's store
+    is_stranded: bool = added(31, False)  # its plain folder stayed on a former primary's node, so it awaits a recovery
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +107,7 @@ class VolumeOperation:
     id: str  # random; it is also the id of the new folders
     kind: OperationKind
     target: NodeId
-    names: tuple[str, ...] = ()  # the volumes to replace; the ledger fills this in for a move or a recovery
+    names: tuple[str, ...] = ()  # the volumes to replace; a move or a recovery to another node takes all
     snapshot: int = 0  # to restore
     upload: str = ""  # the id of the archive to import
     is_automatic: bool = False  # the leader began it, for a drain or a failover
@@ -114,7 +115,7 @@ class VolumeOperation:
     started_ms: int = 0
     replaced: int = 0  # the number of its final snapshot
     unsaved: str = ""  # why that snapshot failed, so that the old folders are kept; or why a conversion needs none
-    is_replicated: bool = added(31, False)  # an import creates its volume, if that is new, in the app's store
+    is_replicated: bool = added(31, False)  # the app's store gets an import's new volume, or those of a move in place
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +137,7 @@ class Replication(ReplicaSet):
     reason: str = ""  # why
     has_owners: bool = False  # the files have the owners of containers, so a primary needs their range of ids
     move: VolumeOperation | None = None  # the requested move of the primary, until it has an `Outcome`
+    may_strand: bool = False  # a standby may be promoted although plain volumes would stay behind
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,13 +187,28 @@ class AppVolumes:
 
     @property
     def is_fully_replicated(self) -> bool:
-        """Whether the store has all volumes. Only then can a member on another node become the primary."""
+        """Whether the store has all volumes."""
         return self.replication is not None and all(volume.is_replicated for volume in self.volumes)
+
+    @property
+    def allows_promotion(self) -> bool:
+        """Whether the planner may make a member on another node the primary."""
+        return self.is_fully_replicated or (self.replication is not None and self.replication.may_strand)
+
+    @property
+    def plain(self) -> tuple[Volume, ...]:
+        return tuple(volume for volume in self.volumes if not volume.is_replicated)
+
+    @property
+    def stranded(self) -> tuple[str, ...]:
+        return tuple(volume.name for volume in self.volumes if volume.is_stranded)
 
     def fills_store(self, name: str) -> bool:
         """Check whether the operation in progress puts this volume's new folder inside the store."""
-        if self.operation is None or self.operation.kind not in (OperationKind.RESTORE, OperationKind.IMPORT):
+        if self.operation is None or self.operation.target != self.node:
             return False
+        if self.operation.kind not in (OperationKind.RESTORE, OperationKind.IMPORT):
+            return self.operation.is_replicated
         volume = self.volume(name)
         return self.operation.is_replicated if volume is None else volume.is_replicated
 
@@ -427,6 +444,17 @@ class SetOwners:
     has_owners: bool
 
 
+@VOLUMES.message("volumes.allow-stranding", level=31)
+@dataclass(frozen=True, slots=True)
+class AllowStranding:
+    """Sets `Replication.may_strand`, when the primary's node is given up or has come back."""
+
+    app: str
+    replication: str
+    revision: int
+    is_allowed: bool
+
+
 @VOLUMES.message("volumes.request-move", level=31)
 @dataclass(frozen=True, slots=True)
 class RequestMove:
@@ -468,7 +496,7 @@ class VolumesSnapshot:
     retired: tuple[RetiredStore, ...] = added(31, ())
 
 
-MembersEntry = ChangeMembers | ConfirmBarrier | RestartPrimary | ForcePrimary | SetOwners
+MembersEntry = ChangeMembers | ConfirmBarrier | RestartPrimary | ForcePrimary | SetOwners | AllowStranding
 
 VolumeChange = (
     AddVolume

@@ -24,6 +24,7 @@ from consensus.ledger.features.volume_records import (
     AbortOperation,
     AddVolume,
     AdvanceOperation,
+    AllowStranding,
     AppVolumes,
     BeginOperation,
     ChangeMembers,
@@ -71,7 +72,10 @@ VOLUMES_MAX, EARLIER_VOLUMES_MAX = 64, 16
 LEFTOVERS_MAX, OUTCOMES_MAX, TEXT_CHARACTERS_MAX = 4096, 64, 600
 
 RELOCATIONS = (OperationKind.MOVE, OperationKind.RECOVER)
-"""The operations that fill plain folders for all volumes, and so end their replication."""
+"""To another node, these fill plain folders for all volumes, and so end their replication.
+
+In place, a move takes some volumes into the store or out of it, and a recovery fills the stranded ones.
+"""
 
 
 class VolumesState:
@@ -108,7 +112,7 @@ class VolumesState:
         known = {(each.app, each.name, each.folder) for each in leftovers}
         for record in self._apps.values():
             if record.node == node:
-                volumes = (each for each in record.volumes if each.is_replicated == in_store)
+                volumes = (each for each in record.volumes if each.is_replicated == in_store and not each.is_stranded)
                 known |= {(record.app, volume.name, volume.folder) for volume in volumes}
             operation = record.operation
             if operation is not None and operation.target == node and operation.kind is not OperationKind.CONVERT:
@@ -162,7 +166,9 @@ class VolumesState:
                 return self._discard(change)
             case Tidied():
                 return self._tidied(change, context)
-            case ChangeMembers() | ConfirmBarrier() | RestartPrimary() | ForcePrimary() | SetOwners():
+            case (
+                ChangeMembers() | ConfirmBarrier() | RestartPrimary() | ForcePrimary() | SetOwners() | AllowStranding()
+            ):
                 return self._change_members(change, context)
             case RequestMove():
                 return self._request_move(change, context)
@@ -261,7 +267,7 @@ class VolumesState:
         is_new = operation.target != record.node or not record.volumes
         if target is None or not target.trusted or (is_new and target.status is MemberStatus.DRAINING):
             return conflict(f"cannot put the volumes of {record.app} on that node", "it is not an active trusted node")
-        if kind in (OperationKind.MOVE, OperationKind.RECOVER):
+        if kind in RELOCATIONS and operation.target != record.node:
             operation = replace(operation, names=tuple(volume.name for volume in record.volumes))
         operation = replace(operation, phase=_first_phase(operation), started_ms=context.time_ms)
         record = self._end_move(record, f"a {kind.value} has begun", context.time_ms)
@@ -275,11 +281,14 @@ class VolumesState:
             record.app, operation.id
         ):
             return conflict(what, "the operation's id was used before")
-        if operation.is_replicated and (operation.kind is not OperationKind.IMPORT or record.replication is None):
-            return usage(what, "only an import can create a volume in a store, which must exist")
-        if operation.kind in (OperationKind.MOVE, OperationKind.RECOVER):
-            # On their own node, replicated volumes become plain folders again.
-            is_pointless = operation.target == record.node and record.replication is None
+        is_in_place = operation.target == record.node
+        may_fill_store = is_in_place and operation.kind in (OperationKind.IMPORT, OperationKind.MOVE)
+        if operation.is_replicated and not (may_fill_store and record.replication is not None):
+            return usage(what, "only an import or a move in place can put a volume into a store, which must exist")
+        if record.stranded and operation.kind in (OperationKind.MOVE, OperationKind.CONVERT):
+            return conflict(what, f"the volume {record.stranded[0]} is not recovered yet")
+        if operation.kind in RELOCATIONS:
+            is_pointless = is_in_place and not _changes_in_place(record, operation)
             return usage(what, "they are on that node already") if is_pointless else None
         if operation.target != record.node or not 0 < len(set(operation.names)) == len(operation.names):
             return usage(what, "the operation is invalid")
@@ -306,7 +315,7 @@ class VolumesState:
             return usage("the target has no step in this phase")
         if operation.kind is OperationKind.CONVERT:
             self._commit_conversion(record, operation, change.has_owners, context)
-        elif record.replication is not None and record.replication.is_held and operation.kind not in RELOCATIONS:
+        elif record.replication is not None and record.replication.is_held and operation.target == record.node:
             return conflict(
                 f"cannot continue the {operation.kind.value} of {record.app}", "its primary is being replaced"
             )
@@ -319,17 +328,13 @@ class VolumesState:
     def _commit(self, record: AppVolumes, operation: VolumeOperation, now_ms: int) -> None:
         is_kept = operation.kind is OperationKind.RECOVER or bool(operation.unsaved)
         old = [volume for volume in record.volumes if volume.name in operation.names]
-        if record.replication is not None and operation.kind in RELOCATIONS:
-            self._leave(_left(record, each, is_kept, now_ms) for each in old if not each.is_replicated)
+        new = [_refilled(record, name, operation.id) for name in operation.names]
+        if record.replication is not None and operation.target != record.node:
+            self._leave_folders(record, record.plain, is_kept, now_ms)
             record = self._end_replication(record, record.replication, now_ms, keeps_stores=is_kept)
         else:
-            self._leave(_left(record, each, is_kept, now_ms) for each in old)
-        new = [
-            replace(
-                record.volume(name) or Volume(name, ""), folder=operation.id, is_replicated=record.fills_store(name)
-            )
-            for name in operation.names
-        ]
+            self._leave_folders(record, old, is_kept, now_ms)
+            record = self._end_unused_replication(_with_volumes(record, new), now_ms)
         if operation.kind is OperationKind.RESTORE:
             new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms, is_imported=False) for volume in new]
         elif operation.kind is OperationKind.IMPORT:
@@ -343,7 +348,7 @@ class VolumesState:
     ) -> None:
         """Switch to the new store. The plain folders share their files with it, so they are discarded at once."""
         now_ms, old = context.time_ms, [volume for volume in record.volumes if volume.name in operation.names]
-        self._leave(_left(record, each, False, now_ms) for each in old)
+        self._leave_folders(record, old, False, now_ms)
         chain, reason = (Member(operation.id, record.node, context.index),), "the volumes were converted"
         group = Replication(operation.id, chain, changed_ms=now_ms, reason=reason, has_owners=has_owners)
         after = replace(record, epoch=record.epoch + 1, operation=None, problem="", replication=group)
@@ -394,6 +399,10 @@ class VolumesState:
             replace(each, node=node) if each.is_replicated and each.app == record.app else each
             for each in self.leftovers
         )
+        record = replace(record, replication=replace(group, may_strand=False))
+        if node != record.node:
+            self._leave_folders(record, record.plain, True, now_ms)
+            record = _with_volumes(record, (replace(each, is_stranded=True) for each in record.plain))
         if group.move is not None and group.move.target == node:
             record = self._end_move(record, "", now_ms)
         return replace(record, node=node, epoch=record.epoch + 1, problem="")
@@ -435,6 +444,11 @@ class VolumesState:
         self._members.end(record.app, group, now_ms, keeps_all=keeps_stores, keeps_primary=keeps_primary)
         return replace(self._end_move(record, "the volumes are no longer replicated", now_ms), replication=None)
 
+    def _end_unused_replication(self, record: AppVolumes, now_ms: int) -> AppVolumes:
+        if record.replication is None or any(volume.is_replicated for volume in record.volumes):
+            return record
+        return self._end_replication(record, record.replication, now_ms, keeps_stores=False)
+
     def _tidy_stores(self, change: DiscardStores | TidiedStores, context: Context) -> Result:
         if not re.fullmatch(NAME, change.app):
             return usage("invalid name of an app")
@@ -451,16 +465,15 @@ class VolumesState:
         if refusal := _refuse_busy(record):
             return refusal
         old = [volume for volume in record.volumes if volume.name in change.names]
-        self._leave(_left(record, each, False, context.time_ms) for each in old)
+        self._leave_folders(record, old, False, context.time_ms)
         snapshots = (
             replace(each, parts=tuple(part for part in each.parts if part.name not in change.names))
             for each in record.snapshots
         )
         volumes = tuple(volume for volume in record.volumes if volume not in old)
-        if record.replication is not None and not any(volume.is_replicated for volume in volumes):
-            record = self._end_replication(record, record.replication, context.time_ms, keeps_stores=False)
+        record = self._end_unused_replication(replace(record, volumes=volumes), context.time_ms)
         kept = tuple(each for each in snapshots if each.parts)
-        self._put(replace(record, epoch=record.epoch + 1, volumes=volumes, snapshots=kept, problem=""))
+        self._put(replace(record, epoch=record.epoch + 1, snapshots=kept, problem=""))
         return done()
 
     def _drop_snapshots(self, change: DropSnapshots) -> Result:
@@ -505,6 +518,10 @@ class VolumesState:
         else:
             del self._apps[record.app]
             self.dead_repositories = (*self.dead_repositories, record.repository)[-LEFTOVERS_MAX:]
+
+    def _leave_folders(self, record: AppVolumes, volumes: Iterable[Volume], is_kept: bool, now_ms: int) -> None:
+        """Make the folders of volumes leftovers. That of a stranded volume is one already."""
+        self._leave(_left(record, each, is_kept, now_ms) for each in volumes if not each.is_stranded)
 
     def _leave(self, leftovers: Iterable[Leftover]) -> None:
         """Add leftovers. One that the limit pushes out is not lost: its node reports it again, as a kept one."""
@@ -567,6 +584,21 @@ def _has_given_up_move(before: Replication, after: Replication) -> bool:
     return target is not None and before.successor == target.id and not after.is_held
 
 
+def _changes_in_place(record: AppVolumes, operation: VolumeOperation) -> bool:
+    """Check that a move or a recovery on the volumes' own node has something to do for each volume that it names."""
+    if operation.kind is OperationKind.RECOVER:
+        possible = set(record.stranded)
+    else:
+        possible = {each.name for each in record.volumes if each.is_replicated != operation.is_replicated}
+    return 0 < len(operation.names) == len(possible.intersection(operation.names))
+
+
+def _refilled(record: AppVolumes, name: str, folder: str) -> Volume:
+    """Return a volume with the folder that the operation in progress has filled."""
+    volume = record.volume(name) or Volume(name, "")
+    return replace(volume, folder=folder, is_replicated=record.fills_store(name), is_stranded=False)
+
+
 def _first_phase(operation: VolumeOperation) -> Phase:
     if operation.kind is OperationKind.CONVERT:
         return Phase.STOPPING if operation.unsaved else Phase.SAVING
@@ -580,7 +612,7 @@ def _phase_after_snapshot(operation: VolumeOperation, change: RecordSnapshot) ->
         if not operation.unsaved and (change.failure or not saved >= needed):
             return None
         return {Phase.SAVING: Phase.STOPPING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
-    if operation.kind is OperationKind.MOVE and saved != needed:
+    if operation.kind is OperationKind.MOVE and not saved >= needed:
         return None
     return {Phase.SAVING: Phase.COPYING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 
@@ -12,6 +13,7 @@ from consensus.ledger.features.volume_records import (
     BeginOperation,
     OperationKind,
     Phase,
+    Volume,
     VolumeChange,
     for_volumes,
 )
@@ -55,13 +57,14 @@ async def _add_stores(services: Services, plan: Plan, app: str) -> bool:
     """Add a forced recovery from another node's store. Return False if the snapshots must serve instead."""
     from daemon.deploys.steps.store_recovery import plan_forced_recovery
 
-    _, choice = await plan_forced_recovery(services, app)
+    health, choice = await plan_forced_recovery(services, app)
     if choice.member is None:
         plan.afterwards.append(f"the volumes of {app} continue from their snapshots, because {choice.text}")
         return False
     if not choice.is_lossless:
         plan.lose(f"volumes:{app}:{choice.member.id}", choice.loss(app))
-    effect = ", which loses no synced write" if choice.is_lossless else ""
+    _lose_unsaved(plan, health.record, health.record.plain, current_view(services).wall_ms)
+    effect = ", which loses no synced write" if choice.is_lossless and not choice.has_plain else ""
     what = f"continue the volumes of {app} from {choice.text}{effect}"
     plan.before_removal.append(Step(what, partial(_recover_from_store, services, plan, app)))
     return True
@@ -83,14 +86,19 @@ async def _recover_from_store(services: Services, plan: Plan, app: str) -> str:
     return f"recovered the volumes of {app} from {choice.text}"
 
 
-def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolumes) -> None:
+def _lose_unsaved(plan: Plan, record: AppVolumes, volumes: Iterable[Volume], now_ms: int) -> None:
     app = record.app
-    for volume in record.volumes:
+    for volume in volumes:
         loss = f"all of the volume {app}/{volume.name}: it has no snapshot, and starts empty"
         if saved_ms := record.saved_ms(volume):
-            age = show_age(view.wall_ms - saved_ms)
+            age = show_age(now_ms - saved_ms)
             loss = f"writes to the volume {app}/{volume.name} after its last snapshot, of {when(saved_ms)} ({age} ago)"
         plan.lose(f"volumes:{app}", loss)
+
+
+def _add_app(services: Services, plan: Plan, view: ClusterView, record: AppVolumes) -> None:
+    app = record.app
+    _lose_unsaved(plan, record, record.volumes, view.wall_ms)
     try:
         begin = plan_operation(view, record)
     except RefusedError as error:

@@ -89,7 +89,7 @@ class _Takeover:
             await services.ledger.read_barrier(deadline=change_deadline(services))
             _, why = await services.shards.finish_recovery(live_members(services), deadline=deadline_in(SHARDS_S))
             line["problems"] += filter(None, [why])
-        await self._recover_stores()
+        await self._recover_stores(is_resumed=unfinished is not None)
         has_postgres = services.ledger.state.postgres.server is not None and await self._recover_postgres(mark)
         await self._recover_volumes(is_resumed=unfinished is not None)
         await trio.to_thread.run_sync(remove_mark, services.home)
@@ -140,10 +140,11 @@ class _Takeover:
                 line["completed"].append(await postgres.take_over(services, server, choice))
         return choice.member is not None
 
-    async def _recover_stores(self) -> None:
+    async def _recover_stores(self, *, is_resumed: bool) -> None:
         for app in stores.apps_shared_with(self._services, self._lost):
             async with self._step(f"recover the volumes of {app}"):
-                self._line["completed"] += filter(None, [await stores.take_over(self._services, app, self._lost)])
+                done = await stores.take_over(self._services, app, self._lost, is_resumed=is_resumed)
+                self._line["completed"] += filter(None, [done])
 
     async def _recover_volumes(self, *, is_resumed: bool) -> None:
         services, line = self._services, self._line

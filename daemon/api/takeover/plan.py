@@ -60,13 +60,15 @@ async def make_plan(services: Services, lost: Member, *, is_resumed: bool) -> Ta
     for app in stores.apps_shared_with(services, lost):
         if (record := state.volumes.apps[app]).node != lost.node_id:
             data += stores.describe(services, record)
-    for record in volumes_on(services, lost):
-        choice = await stores.choose(services, record)
+    for whole in volumes_on(services, lost):
+        record, choice = whole, await stores.choose(services, whole)
         if choice is not None and choice.member is not None:
-            data += stores.describe(services, record, choice)
-            continue
-        if choice is not None:
+            data += stores.describe(services, whole, choice)
+            record = stores.plain_part(whole)
+        elif choice is not None:
             notes.append(f"the volumes of {record.app} cannot continue from a store, because {choice.text}")
+        if not record.volumes:
+            continue
         if services.files.indexes.unavailable():
             data += _unchecked_volumes(record)
             continue

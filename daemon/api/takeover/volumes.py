@@ -83,7 +83,13 @@ def describe(found: Survey, why_not: str) -> Iterator[TakeoverData]:
 
 
 async def take_over(services: Services, found: Survey, *, is_resumed: bool) -> str:
-    """Recover an app's volumes on this node, and return what was done.
+    """Recover an app's volumes on this node, and return what was done."""
+    await drop_incomplete(services, found, is_resumed=is_resumed)
+    return await recover_volumes(services, found.record.app, found.record.node)
+
+
+async def drop_incomplete(services: Services, found: Survey, *, is_resumed: bool) -> None:
+    """Forget the snapshots that cannot be restored, and repair their repository.
 
     Args:
         is_resumed: An earlier attempt may have deleted the unreadable objects, without repairing the repository.
@@ -95,4 +101,3 @@ async def take_over(services: Services, found: Survey, *, is_resumed: bool) -> s
         await propose_change(services, DropSnapshots(record.app, record.epoch, found.incomplete))
     if found.unreadable or (is_resumed and record.operation is None):
         await services.volumes.repair_repository(record, found.unreadable)
-    return await recover_volumes(services, record.app, record.node)

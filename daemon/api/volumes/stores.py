@@ -8,6 +8,8 @@ from consensus.ledger.features.replica_sets import Member
 from daemon.api.services import Services
 from daemon.apps.volumes.stores.choice import Choice
 from daemon.apps.volumes.stores.health import Health
+from daemon.apps.volumes.warnings import loss_of
+from daemon.base.clock import wall_ms
 from daemon.deploys.steps.store_recovery import force_primary, plan_forced_recovery
 from daemon.deploys.steps.volume_progress import Progress
 from daemon.documents.volumes import CopyState, VolumeCopy, VolumeProgress, VolumeReplication
@@ -88,6 +90,8 @@ async def recover(services: Services, health: Health, choice: Choice, *, is_dry_
     assert choice.member is not None, "the caller uses the snapshots otherwise"
     record = health.record
     progress = Progress(services, record.app, "recover", (each.name for each in record.volumes), choice.member.node)
+    if choice.member.node != record.node:
+        progress.line["warnings"] += [loss_of(record, volume, wall_ms()) for volume in record.plain]
     if is_dry_run:
         progress.line["warnings"].append(choice.loss(record.app))
         text = f"would recover the volumes of {record.app} from {choice.text}"

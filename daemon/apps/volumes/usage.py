@@ -88,7 +88,7 @@ class Usage:
 
     async def _measure(self, record: AppVolumes, runs: list[VolumeRun]) -> tuple[dict[str, int], list[str]]:
         used, problems = {}, []
-        for volume in record.volumes:
+        for volume in (each for each in record.volumes if not each.is_stranded):
             try:
                 place = self._context.attachments.place(self._app, volume)
                 if await call(place.mount, place.exists):

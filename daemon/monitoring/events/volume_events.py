@@ -84,5 +84,7 @@ def set_aside_events(
 
 def _describe(app: str, operation: VolumeOperation, name_of: Callable[[NodeId], str]) -> str:
     names = ", ".join(f"{app}/{name}" for name in operation.names)
+    if operation.kind is OperationKind.MOVE and operation.is_replicated:
+        return f"{names} into the store on {name_of(operation.target)}"
     source = f" from snapshot {operation.snapshot}" if operation.snapshot else ""
     return f"{names}{source} {WORDS[operation.kind][2]} {name_of(operation.target)}"

@@ -11,6 +11,7 @@ from consensus.ledger.features.volume_records import (
     AbortOperation,
     AddVolume,
     AdvanceOperation,
+    AllowStranding,
     BeginOperation,
     ChangeMembers,
     ConfirmBarrier,
@@ -31,6 +32,7 @@ from consensus.ledger.features.volume_records import (
 )
 from consensus.ledger.ledger_entries import RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
+from scheduler.volumes.steps import may_write
 from tests.sim.volumes import APP, NAME
 from tests.unit.consensus.test_ledger_volumes import FIRST, SECOND, Mesh
 
@@ -135,12 +137,42 @@ def test_only_the_primarys_node_restarts_it_once_in_an_epoch_and_not_while_it_is
     assert mesh.say(RestartPrimary(APP, STORE, mesh.group.epoch)) == "conflict"
 
 
-def test_a_plain_volume_prevents_every_change_of_the_node(mesh):
+def test_a_plain_volume_prevents_a_promotion_until_it_may_be_stranded(mesh):
     assert mesh.say(AddVolume(APP, "cache", FOLDER, replication=SECOND)) == "conflict"
     assert mesh.say(AddVolume(APP, "cache", FOLDER)) == "done"
     group = mesh.group
     assert mesh.step(Step.CUT_OFF) == mesh.step(Step.HAND_OVER, group.standby) == mesh.request_move() == "conflict"
-    assert mesh.say(ForcePrimary(APP, group.id, group.revision, group.standby)) == "conflict"
+    assert mesh.say(AllowStranding(APP, group.id, group.revision, True)) == "done"
+    assert mesh.step(Step.CUT_OFF) == "done"
+    assert mesh.say(AllowStranding(APP, group.id, mesh.group.revision, False)) == "conflict"
+    mesh.promote()
+    assert mesh.record.stranded == ("cache",) and not mesh.record.allows_promotion
+
+
+def test_a_stranded_volume_keeps_its_old_folder_and_is_recovered_beside_the_store(mesh):
+    assert mesh.say(AddVolume(APP, "cache", FOLDER)) == "done"
+    assert mesh.say(ForcePrimary(APP, mesh.group.id, mesh.group.revision, mesh.group.standby)) == "done"
+    assert not may_write(mesh.record, mesh.other) and not mesh.state.folders_on(mesh.other)
+    assert mesh.start(OperationKind.MOVE, mesh.home) == "conflict"
+    assert mesh.start(OperationKind.RECOVER, mesh.other, names=("cache", NAME)) == "usage"
+    assert mesh.start(OperationKind.RECOVER, mesh.other, names=("cache",)) == mesh.advance() == "done"
+    assert may_write(mesh.record, mesh.other) and mesh.record.volume(NAME).is_replicated
+    assert mesh.state.folders_on(mesh.other) == {(APP, "cache", OPERATION)}
+    assert [(each.node, each.folder, each.is_kept) for each in mesh.state.leftovers] == [(mesh.home, FOLDER, True)]
+
+
+def test_a_volume_joins_and_leaves_the_store_while_the_members_stay(mesh):
+    assert mesh.say(AddVolume(APP, "cache", FOLDER)) == "done"
+    group, parts = mesh.group, (SnapshotPart("cache", "2" * 64, 1),)
+    assert mesh.start(OperationKind.MOVE, mesh.home, names=(NAME,), is_replicated=True) == "usage"
+    assert mesh.start(OperationKind.MOVE, mesh.other, names=("cache",), is_replicated=True) == "usage"
+    for folder, joins in ((OPERATION, True), (SECOND, False)):
+        assert mesh.start(OperationKind.MOVE, mesh.home, folder, names=("cache",), is_replicated=joins) == "done"
+        assert mesh.save_step() == "usage"
+        assert [mesh.save_step(parts), mesh.advance(), mesh.save_step(parts), mesh.advance()] == ["done"] * 4
+        assert (APP, "cache", folder) in mesh.state.folders_on(mesh.home, in_store=joins)
+        assert mesh.group == group and mesh.record.is_fully_replicated is joins
+    assert [(each.folder, each.is_replicated) for each in mesh.state.leftovers] == [(FOLDER, False), (OPERATION, True)]
 
 
 def test_the_volumes_stay_as_they_are_while_the_primary_is_cut_off(mesh):
@@ -193,7 +225,7 @@ def test_replication_ends_with_the_last_replicated_volume(mesh):
 def test_a_move_by_snapshots_ends_replication_but_deletes_no_folder_that_was_set_aside(mesh, has_kept_folder):
     mesh.restore("the snapshot failed" if has_kept_folder else "")
     assert mesh.advance() == "done" and mesh.record.volume(NAME).is_replicated
-    assert mesh.start(OperationKind.MOVE, mesh.home, FOLDER) == "done"
+    assert mesh.start(OperationKind.MOVE, mesh.home, FOLDER, names=(NAME,)) == "done"
     assert [mesh.save_step(), mesh.advance(), mesh.save_step(), mesh.advance()] == ["done"] * 4
     assert mesh.group is None and mesh.state.folders_on(mesh.home) == {(APP, NAME, FOLDER)}
     assert mesh.state.leftovers == ()

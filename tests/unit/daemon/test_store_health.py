@@ -132,7 +132,7 @@ def test_the_snapshot_serves_if_the_store_is_older_or_lacks_a_volume():
     for found in (facts(9, changed_s=-60), facts(9, folders=("data.e",)), facts(9, problem="it is damaged")):
         assert chosen(health, {B: found}) == (None, False)
     plain = replace(health.record, volumes=(*health.record.volumes, Volume("media", "m")))
-    assert chosen(replace(health, record=plain), {B: facts(9)}) == (None, False)
+    assert chosen(replace(health, record=plain), {B: facts(9)}) == (B, False)
 
 
 def test_a_store_that_has_just_left_serves_but_not_one_that_a_recovery_gave_up():

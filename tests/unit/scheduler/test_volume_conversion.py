@@ -10,7 +10,7 @@ from consensus.ledger.features.volume_records import AbortOperation, AddVolume, 
 from gossip.members import MemberState
 from mesh.errors import UsageError
 from mesh.levels import GATE
-from scheduler.planning import conversion, replication_texts
+from scheduler.planning import conversion, replication_texts, standbys
 from tests.unit.scheduler.replicated import ONE, THREE, TWO, Mesh, manifest
 
 BOTH = "{data: {path: data, replicate: true}, media: {path: media, replicate: %s}}"
@@ -140,25 +140,35 @@ def test_only_a_new_app_is_converted_without_a_snapshot():
 )
 def test_a_later_change_of_replicate_takes_effect(before, after, stored):
     mesh = Mesh(manifest(BOTH % before)).replicate(TWO)
+    members = mesh.notes.replication
     mesh.deploy(manifest(BOTH % after))
     mesh.settle()
-    assert (mesh.notes.operation.kind, mesh.notes.operation.target) == (OperationKind.MOVE, ONE)
-    assert "two short restarts" in replication_texts.summary(mesh.view(), mesh.notes)[0][0]
+    operation = mesh.notes.operation
+    assert (operation.kind, operation.target, operation.names) == (OperationKind.MOVE, ONE, ("media",))
+    assert "one short restart" in replication_texts.summary(mesh.view(), mesh.notes)[0][0]
     mesh.finish_operation()
-    assert mesh.notes.replication is None
-    mesh.wall_ms += 1
-    mesh.replicate()
+    assert mesh.notes.replication == members
     assert [each.name for each in mesh.notes.volumes if each.is_replicated] == stored
     assert not mesh.plan().entries
 
 
-def test_a_store_is_not_given_up_for_a_conversion_that_could_not_follow():
-    mesh = Mesh(manifest(BOTH % "false"), nodes=2).replicate(TWO)
-    mesh.down(TWO)
-    mesh.deploy(manifest(BOTH % "true"))
-    mesh.settle()
-    assert mesh.notes.operation is None
-    assert "no other node can hold a standby: n2 is down" in mesh.reasons()
+def test_failover_promotes_a_standby_and_recovers_only_the_plain_volume():
+    volumes = "{data: {path: data, replicate: true, failover: 1m}, media: {path: m, replicate: false, failover: 1m}}"
+    mesh = Mesh(manifest(volumes)).replicate(TWO, THREE)
+    mesh.snapshot()
+    mesh.out(ONE)
+    mesh.act()
+    assert not standbys.may_fail_over(mesh.view(), mesh.notes)
+    mesh.now += 120
+    mesh.act()
+    assert standbys.may_fail_over(mesh.view(), mesh.notes) and mesh.notes.operation is None
+    mesh.promote(TWO)
+    assert kinds(mesh) == [(OperationKind.RECOVER, TWO, ("media",))]
+    mesh.act()
+    mesh.act()
+    mesh.finish_operation()
+    assert (mesh.notes.stranded, mesh.notes.volume("data").is_replicated) == ((), True)
+    assert not standbys.may_fail_over(mesh.view(), mesh.notes)
 
 
 def test_a_volume_without_the_key_stays_replicated_and_cannot_become_writes():

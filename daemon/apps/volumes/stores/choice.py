@@ -18,17 +18,19 @@ CLOCK_SLACK_MS = 5000
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """The store from which the volumes continue. Without a member they continue from their snapshots."""
+    """The store from which the replicated volumes continue. Without a member all continue from their snapshots."""
 
     member: Member | None
     text: str  # the store, as in "the standby on n2"; without one, why none is used
     is_lossless: bool = False  # by the cluster state, it has every synced write
     changed_ms: int = 0  # when it last got a change
+    has_plain: bool = False  # the app has plain volumes too, which continue from their snapshots
 
     def loss(self, app: str) -> str:
         """Say what continuing from the store loses."""
         if self.is_lossless:
-            return f"{self.text} has every synced write of {app}"
+            volumes = "the replicated volumes of " if self.has_plain else ""
+            return f"{self.text} has every synced write of {volumes}{app}"
         after = f" after about {when(self.changed_ms)}" if self.changed_ms else " that it has not received"
         return f"{app} continues from {self.text}, so a recovery may lose the writes{after}"
 
@@ -50,8 +52,6 @@ def choose_store(
         node: Consider only this node, which may be that of the primary.
     """
     record, group = health.record, health.group
-    if plain := [each.name for each in record.volumes if not each.is_replicated]:
-        return Choice(None, f"the volume {plain[0]} is not replicated")
     wanted = [each for each in candidates(health, retired) if node == each.node or (not node and each != group.primary)]
     faults = {each: _fault(health, each, found) for each in wanted}
     usable = [each for each in wanted if not faults[each]]
@@ -63,10 +63,10 @@ def choose_store(
     )
     facts, what = found[best.id], _describe(health, best)
     if _has_every_commit(health, best, found):
-        return Choice(best, what, True, facts.changed_ms)
+        return Choice(best, what, True, facts.changed_ms, bool(record.plain))
     if facts.changed_ms and _snapshots_ms(record) > facts.changed_ms + CLOCK_SLACK_MS:
         return Choice(None, f"{what} is older than the last snapshot")
-    return Choice(best, what, False, facts.changed_ms)
+    return Choice(best, what, False, facts.changed_ms, bool(record.plain))
 
 
 def _describe(health: Health, member: Member) -> str:
@@ -86,7 +86,8 @@ def _fault(health: Health, member: Member, found: Mapping[str, StoreFacts]) -> s
         return "is damaged"
     if why := facts.cannot_mount or health.why_no_mount(member.node):
         return f"cannot be mounted there ({why})"
-    lacking = [each.name for each in health.record.volumes if f"{each.name}.{each.folder}" not in facts.folders]
+    stored = (each for each in health.record.volumes if each.is_replicated)
+    lacking = [each.name for each in stored if f"{each.name}.{each.folder}" not in facts.folders]
     return f"is older than the present content of {lacking[0]}" if lacking else ""
 
 
@@ -105,6 +106,6 @@ def _has_every_commit(health: Health, member: Member, found: Mapping[str, StoreF
 
 
 def _snapshots_ms(record: AppVolumes) -> int:
-    """Return the time that the snapshots of all volumes reach; 0 if one has none."""
-    snapshots = (record.snapshot(volume.snapshot) for volume in record.volumes)
+    """Return the time that the snapshots of all replicated volumes reach; 0 if one has none."""
+    snapshots = (record.snapshot(volume.snapshot) for volume in record.volumes if volume.is_replicated)
     return min((0 if each is None else each.created_ms for each in snapshots), default=0)

@@ -84,7 +84,7 @@ def log_of(node):
 
 def begin_with_both_apps(mesh, folder: Path):
     require_restic()
-    notes_app.deploy(mesh.nodes[0], folder, "notes")
+    notes_app.deploy_plain(mesh.nodes[0], folder, "notes")
     name = ask(mesh.nodes[0], "notes", "/node")
     home, other, _ = sorted(mesh.nodes, key=lambda node: node.name != name)
     deploy_web(mesh, home, folder)
@@ -179,7 +179,7 @@ def test_a_machine_that_stays_away_after_a_shutdown_without_a_quorum_is_missed(m
 @pytest.mark.nightly
 def test_an_interrupted_down_starts_the_app_of_a_volume_again(mesh, tmp_path):
     require_restic()
-    notes_app.deploy(mesh.nodes[0], tmp_path, "notes")
+    notes_app.deploy_plain(mesh.nodes[0], tmp_path, "notes")
     name = ask(mesh.nodes[0], "notes", "/node")
     home = next(node for node in mesh.nodes if node.name == name)
     ask(home, "notes", "/files/0/100")  # so that the snapshot takes a while

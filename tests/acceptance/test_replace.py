@@ -43,7 +43,7 @@ def mesh() -> Iterator[Cluster]:
 
 def store_everything(mesh: Cluster, node: Daemon) -> None:
     """Put a volume and PostgreSQL's primary on the only always-on node, and store a file and sharded rows."""
-    notes_app.deploy(node, mesh.folder, "notes")
+    notes_app.deploy_plain(node, mesh.folder, "notes")
     notes_app.ask(node, "notes", "/add/7")
     ok(node, "db", "postgres", "create", "first")
     with connect(node) as session:
@@ -205,7 +205,7 @@ def test_the_last_of_three_servers_replaces_both_others_from_a_script(mesh: Clus
     done = ok(last, *recover)
     assert "PostgreSQL continues from the" in done.err and not misfits_printed("recover", done.out)
     assert "the source of notes, which no running node has" in done.err and "PostgreSQL needs" not in done.err
-    notes_app.deploy(last, mesh.folder, "notes")
+    notes_app.deploy_plain(last, mesh.folder, "notes")
     check_everything(last)
     commands = {each["name"]: each["command"] for each in done.json["replaced"]}
     check_place(new_machine(mesh, first, commands["n1"]))
@@ -227,7 +227,7 @@ def test_an_interrupted_replacement_ends_with_pinned_apps_and_backups_on_the_new
     disk.mkdir()
     ok(old, "shares", "add", str(media))
     for app, more in (("notes", ""), ("gallery", f"folders: {{media: '{media}:ro'}}\n")):
-        notes_app.deploy(old, mesh.folder, app, more=more)
+        notes_app.deploy_plain(old, mesh.folder, app, more=more)
         notes_app.ask(old, app, "/add/7")
     other, _ = mesh.add(), mesh.add()
     mesh.settle()

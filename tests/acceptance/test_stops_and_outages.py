@@ -17,7 +17,7 @@ ACCOUNTS = 2000
 
 
 def fill(node, folder):
-    notes_app.deploy(node, folder, "notes", "size: 1Mi")
+    notes_app.deploy_plain(node, folder, "notes", "size: 1Mi")
     assert node.run("storage", "mb", "photos").status == 0
     node.client.send_file("PUT", path_of("photos", "first"), io.BytesIO(bytes(200_000)))
     bank_clients.open_accounts(node, ACCOUNTS, shards.TABLES)

@@ -55,7 +55,7 @@ def two_nodes(make=cluster) -> Iterator[tuple[Cluster, Daemon, Daemon]]:
     with scratch() as folder, make(folder) as mesh:
         mesh.environment |= mirror_environment()
         main = mesh.add()
-        notes_app.deploy(main, folder, "notes", SCHEDULE)
+        notes_app.deploy_plain(main, folder, "notes", SCHEDULE)
         second = mesh.add()
         mesh.settle()
         ok(main, "db", "postgres", "create", "first")
@@ -271,7 +271,7 @@ def test_an_interrupted_takeover_promotes_only_what_has_arrived_completely() -> 
         done = ok(second, "recover", "--yes", plan["mesh_id"], "--replace")
         assert "removed n1" in done.err and "freecloud join" in done.out
         assert "has not finished" not in said_by_status(second)
-        notes_app.deploy(second, mesh.folder, "notes", SCHEDULE)
+        notes_app.deploy_plain(second, mesh.folder, "notes", SCHEDULE)
         assert orders(second) == [1] and notes_app.ask(second, "notes", "/notes") == [1]
         number = run_volumes(second, "snapshot", "notes")["snapshot"]
         notes_app.ask(second, "notes", "/add/5")

@@ -1,4 +1,4 @@
-"""Volumes when nodes die, folders vanish and disks fill."""
+"""Plain volumes when nodes die, folders vanish and disks fill."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from bench.meshes import scratch
 from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.mounts import can_mount, small_disk
-from tests.e2e.notes_app import Writer, ask, deploy, writers
+from tests.e2e.notes_app import Writer, ask, deploy_plain, writers
 from tests.tools.restic import require_restic
 
 pytestmark = pytest.mark.deadline(600)
@@ -60,7 +60,7 @@ def notes_in(archive):
 
 
 def test_a_recovery_continues_from_the_snapshot_and_the_old_node_keeps_its_folder(mesh):
-    deploy(mesh.start(3)[0], mesh.folder, APP, "snapshots: off")
+    deploy_plain(mesh.start(3)[0], mesh.folder, APP, "snapshots: off")
     old = holder(mesh, mesh.nodes[0])
     other = next(node for node in mesh.nodes if node is not old)
     ask(other, APP, "/add/1")
@@ -83,7 +83,7 @@ def test_a_recovery_continues_from_the_snapshot_and_the_old_node_keeps_its_folde
 @pytest.mark.deadline(3000)
 @pytest.mark.parametrize(("blow", "stays_down"), [("destroy", False), ("destroy", True), ("kill_daemon", False)])
 def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh, blow, stays_down):
-    deploy(mesh.start(3)[0], mesh.folder, APP)
+    deploy_plain(mesh.start(3)[0], mesh.folder, APP)
     ask(mesh.nodes[0], APP, "/write/0/20")
     with Writer(mesh, APP) as writer:
         for role, phase in itertools.product(
@@ -118,7 +118,7 @@ def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh,
 @pytest.mark.nightly
 def test_fifty_snapshots_of_a_busy_database_are_sound(mesh):
     (node,) = mesh.start(1)
-    deploy(node, mesh.folder, APP)
+    deploy_plain(node, mesh.folder, APP)
     ask(node, APP, "/write/0/20")
     with Writer(mesh, APP) as writer:
         for number in range(50):
@@ -134,7 +134,7 @@ def test_fifty_snapshots_of_a_busy_database_are_sound(mesh):
 
 @pytest.mark.nightly
 def test_a_failover_replaces_a_dead_node_and_a_drain_moves_the_volume(mesh):
-    deploy(mesh.start(3)[0], mesh.folder, APP, "failover: 30s")
+    deploy_plain(mesh.start(3)[0], mesh.folder, APP, "failover: 30s")
     first = holder(mesh, mesh.nodes[0])
     witness = next(node for node in mesh.nodes if node is not first)
     ask(witness, APP, "/add/1")
@@ -156,7 +156,7 @@ def test_a_failover_replaces_a_dead_node_and_a_drain_moves_the_volume(mesh):
 @pytest.mark.nightly
 def test_a_missing_folder_is_an_error_that_a_restore_cures(mesh):
     (node,) = mesh.start(1)
-    deploy(node, mesh.folder, APP)
+    deploy_plain(node, mesh.folder, APP)
     ask(node, APP, "/add/1")
     run(node, "volumes", "snapshot", APP)
     number = listed(node)["volumes"][0]["snapshot"]
@@ -177,7 +177,7 @@ def test_a_volume_that_fills_the_disk_stops_its_app_and_loses_nothing(tmp_path):
         pytest.skip("needs root, to mount a small file system")
     with scratch() as folder, small_disk(folder / "disk", 1 << 30) as disk, cluster(disk) as mesh:
         (node,) = mesh.start(1)
-        deploy(node, folder, APP, "size: 10Mi, snapshots: off")
+        deploy_plain(node, folder, APP, "size: 10Mi, snapshots: off")
         ask(node, APP, "/add/1")
         ask(node, APP, "/files/0/20")
         wait_until("status warns", lambda: "10Mi" in " ".join(node.status()["warnings"]).replace("10.0 MiB", "10Mi"))
@@ -194,7 +194,7 @@ def test_a_volume_that_fills_the_disk_stops_its_app_and_loses_nothing(tmp_path):
 def test_another_app_cannot_read_a_volume_or_its_mirror(mesh):
     (node,) = mesh.start(1)
     for name in (APP, "other"):
-        deploy(node, mesh.folder, name)
+        deploy_plain(node, mesh.folder, name)
     run(node, "volumes", "snapshot", APP)
     databases = list(node.home.glob(f"volumes/{APP}/**/notes.db"))
     assert len(databases) == 2
@@ -230,10 +230,10 @@ def test_a_file_saved_by_renaming_is_kept_and_a_restore_saves_a_locked_file(mesh
 @pytest.mark.nightly
 def test_a_deploy_with_a_release_command_and_a_new_volume_waits_for_a_move(mesh):
     node = mesh.start(3)[0]
-    deploy(node, mesh.folder, APP, "snapshots: off")
+    deploy_plain(node, mesh.folder, APP, "snapshots: off")
     ask(node, APP, "/write/0/100", timeout=60)
     source = mesh.folder / f"source-{APP}"
-    text = (source / "app.yaml").read_text().replace("volumes: {", "volumes: {more: more, ")
+    text = (source / "app.yaml").read_text().replace("volumes: {", "volumes: {more: {path: more, replicate: false}, ")
     (source / "app.yaml").write_text(text + "release_command: touch more/released\n")
     with Writer(mesh, APP) as writer, node.begin("volumes", "move", APP) as move:
         wait_for_phases(node, ["saving"])

@@ -10,7 +10,7 @@ from bench.meshes import scratch
 from daemon.config.home import Home
 from tests.acceptance.test_client_disconnects import Call, hang_up, new_token
 from tests.e2e.cluster import cluster, wait_until
-from tests.e2e.notes_app import ask, deploy
+from tests.e2e.notes_app import ask, deploy_plain
 from tests.e2e.volume_commands import run_volumes
 from tests.tools.restic import require_restic
 
@@ -21,7 +21,7 @@ def test_down_saves_the_volume_and_a_recovery_continues_from_there(tmp_path):
     require_restic()
     with scratch() as folder, cluster(folder) as mesh:
         nodes = mesh.start(3)
-        deploy(nodes[0], tmp_path, "notes")
+        deploy_plain(nodes[0], tmp_path, "notes")
         name = run_volumes(nodes[0], "list")["volumes"][0]["node"]
         home, node, third = sorted(nodes, key=lambda each: (each.name != name, each is not mesh.leader()))
         volumes, notes = partial(run_volumes, node), partial(ask, node, "notes")
@@ -64,7 +64,7 @@ def test_an_operation_continues_when_its_caller_hangs_up_but_half_an_upload_chan
     require_restic()
     with scratch() as folder, cluster(folder) as mesh:
         node = mesh.start(3)[0]
-        deploy(node, tmp_path, "notes")
+        deploy_plain(node, tmp_path, "notes")
         ask(node, "notes", "/add/1")
         token, number = new_token(node), run_volumes(node, "snapshot", "notes")["snapshot"]
         ask(node, "notes", "/add/2")

@@ -75,6 +75,11 @@ def deploy(node, folder: Path, name: str, volume: str = "", more: str = "", code
     return done
 
 
+def deploy_plain(node, folder: Path, name: str, volume: str = "", more: str = ""):
+    """Deploy the app on a plain folder, for tests of snapshot moves, recoveries and set-aside folders."""
+    return deploy(node, folder, name, ", ".join(filter(None, ("replicate: false", volume))), more)
+
+
 def ask(node, app: str, path: str, timeout: float = 10.0):
     """Return the app's answer, waiting until it is up."""
 

@@ -44,6 +44,7 @@ from scheduler.bundles.holdings import encode_bitmap
 from scheduler.bundles.retention import needed_bundles
 from scheduler.manifest.container_spec import ARCHITECTURES
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.model import asks_for_replication
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.machine_hosts import ipv4_hosts, ipv6_hosts
 from scheduler.runtimes.sandbox import SandboxLevel
@@ -83,7 +84,7 @@ def needs_mounts(state: LedgerState) -> bool:
     for app in state.apps.values():
         with suppress(FreecloudError):  # a newer version has deployed it
             manifest = decode_manifest(state.releases[app.name, app.current].manifest)
-            if any(spec.wants_replication for spec in manifest.volumes):
+            if asks_for_replication(manifest.volumes, state.members.values()):
                 return True
     return False
 

@@ -137,7 +137,7 @@ class Tolerance(TypedDict):
     needs: list[str]  # Names of the voters, relays and PostgreSQL members whose failure would stop writes
     failures: int  # Number of voters that may fail at the same time
     files_need: list[str]  # Names of the nodes that may have the only reachable copy of a file, for lack of room
-    volumes_need: NotRequired[list[str]]  # Names of the nodes without which an app with `replicate: true` would stop
+    volumes_need: NotRequired[list[str]]  # Names of the nodes without which an app with volumes would stop
     volumes: NotRequired[list[VolumeLoss]]  # For each running node that serves volumes; absent if there is none
 
 

@@ -21,7 +21,7 @@ from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport, ReplicaStage
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest
 from scheduler.planning import legacy_text
 
 if TYPE_CHECKING:  # an untrusted node imports this module, and has no use for these
@@ -339,3 +339,11 @@ class Plan:
     entries: tuple[Entry, ...] = ()
     reasons: tuple[Reason, ...] = ()
     next_check_s: float = inf
+
+
+def asks_for_replication(specs: Iterable[VolumeSpec], members: Iterable[Member]) -> bool:
+    """Check whether one of these volumes states `replicate: true`, or has that by default in a mesh that allows it."""
+    wanting = [spec for spec in specs if spec.wants_replication]
+    if any(spec.replicate for spec in wanting):
+        return True
+    return bool(wanting) and sum(each.is_always_on and each.status is not MemberStatus.REMOVED for each in members) > 1

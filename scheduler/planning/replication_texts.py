@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Replication
 from mesh.errors import UsageError
+from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest
 from scheduler.planning import conversion, sharing, standbys
 from scheduler.planning.model import ClusterView
@@ -13,11 +14,15 @@ from scheduler.planning.placement import ClusterAllocation, Unplaced, landscape_
 def summary(view: ClusterView, record: AppVolumes) -> tuple[list[str], list[str]]:
     """Return the notices and the warnings with which a deploy ends."""
     notices, warnings = list[str](), list[str]()
+    manifest = sharing.serving_manifest(view, record.app)
+    is_required = manifest is not None and any(spec.replicate for spec in manifest.volumes)
+    shortfalls = warnings if is_required else notices
     kind, stored = conversion.due_kind(view, record), _stored_names(record)
     if kind is not None:
         why = conversion.why_not_begun(view, record)
         if why and kind is OperationKind.CONVERT:
-            warnings.append(f"the volumes of {record.app} are not replicated, because {why}")
+            lines = warnings if needs_owner(view, record) else shortfalls
+            lines.append(f"the volumes of {record.app} are not replicated, because {why}")
         elif why:
             warnings.append(f"the change of `replicate` has not taken effect, because {why}")
         elif kind is OperationKind.CONVERT:
@@ -29,12 +34,36 @@ def summary(view: ClusterView, record: AppVolumes) -> tuple[list[str], list[str]
         if replication.replicas:
             notices.append(f"replicated on {places}: {stored}")
         elif replication.joiner is None and (why := _why_no_holder(view, landscape_of(view), record)):
-            warnings.append(f"{stored} has no standby: {why}")
+            shortfalls.append(f"{stored} has no standby: {why}")
         else:
             notices.append(f"replicated once the first standby has its copy: {stored}")
         if why := standbys.failover_obstacle(view, record):
-            warnings.append(f"{record.app} does not fail over by itself, because {why}")
+            shortfalls.append(f"{record.app} does not fail over by itself, because {why}")
+    if loss := _loss(view, record):
+        notices.append(loss)
     return notices, warnings
+
+
+def needs_owner(view: ClusterView, record: AppVolumes) -> bool:
+    """Check whether the mesh could replicate the volumes, but that has failed or awaits the owner's consent."""
+    return not conversion.mesh_obstacle(view, record) and bool(conversion.why_not_begun(view, record))
+
+
+def _loss(view: ClusterView, record: AppVolumes) -> str:
+    """Say what the loss of the volumes' node would cost once the standbys exist; "" before a conversion."""
+    if conversion.due_kind(view, record) is not None and not conversion.why_not_begun(view, record):
+        return ""
+    without, placement = f"without {view.name_of(record.node)}, {record.app}", standbys.placement_of(view, record)
+    nodes = set[NodeId]()
+    if record.replication is not None and record.is_fully_replicated:
+        nodes = {each.node for each in record.replication.replicas} or set(placement.holders - {record.node})
+    if not nodes:
+        return f"{without} would stop, and may lose recent writes"
+    if nodes.isdisjoint(placement.runners):
+        return f"{without} would stop, because no node with a standby can run it"
+    if placement.may_fail_over and record.node != view.main_node:
+        return f"{without} would fail over, and keep every synced write"
+    return f"{without} would wait for a recovery, and keep every synced write"
 
 
 def explain(view: ClusterView, record: AppVolumes) -> list[str]:

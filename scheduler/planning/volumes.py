@@ -32,7 +32,7 @@ from scheduler.manifest.container_spec import Container
 from scheduler.manifest.manifest import MIB, Manifest, Resources, show_duration
 from scheduler.planning import sharing
 from scheduler.planning.filters import PlacementRequest, containers, refusal
-from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, shares_lease
+from scheduler.planning.model import ClusterView, Condition, Plan, Reason, Replica, asks_for_replication, shares_lease
 from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, place
 from scheduler.planning.rollout import wanted
 
@@ -314,7 +314,7 @@ class VolumePlanner:
 def concerns_replication(view: ClusterView, record: AppVolumes) -> bool:
     """Return whether the volumes are replicated or want to be. Others do not load the code for that."""
     manifest = sharing.serving_manifest(view, record.app)
-    is_wanted = manifest is not None and any(spec.wants_replication for spec in manifest.volumes)
+    is_wanted = manifest is not None and asks_for_replication(manifest.volumes, view.members.values())
     return is_wanted or record.replication is not None
 
 

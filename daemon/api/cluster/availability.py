@@ -35,7 +35,7 @@ def add_availability(services: Services, status: Status) -> None:
     part_time = sorted((member for member in members.values() if member.is_part_time), key=lambda each: each.name)
     if part_time:
         status["part_time"] = [_copy(services, member, member.node_id in live) for member in part_time]
-    if suggestions := _suggestions(services, members):
+    if suggestions := [*_suggestions(services, members), *_volume_hints(services)]:
         status["suggestions"] = suggestions
 
 
@@ -160,3 +160,11 @@ def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[s
             absences = count_absences(services.gossip.history(node), wall_ms()) if is_steady and node != me else 0
             found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))
     return sorted(filter(None, found))
+
+
+def _volume_hints(services: Services) -> list[str]:
+    if not services.ledger.state.volumes.apps:
+        return []
+    from daemon.api.volumes.losses import replication_hints
+
+    return replication_hints(services)

@@ -8,7 +8,7 @@ import trio
 
 from daemon.api.operations import Call
 from daemon.apps.images.setup_steps import setup_steps
-from daemon.apps.volumes.warnings import current_view, wants_replication
+from daemon.apps.volumes.warnings import current_view, requires_replication
 from daemon.documents.volumes import ReplicationSupport
 from scheduler.volumes.filesystem import probe
 
@@ -19,6 +19,7 @@ async def check_replication(call: Call) -> ReplicationSupport:
     needing = []
     for app, record in sorted(view.volumes.items()):
         has_store = record.replication is not None and record.replication.member_on(me) is not None
-        if has_store or (record.node == me and wants_replication(view, record)):
+        is_home = record.node == me
+        if (is_home and has_store) or ((is_home or has_store) and requires_replication(view, record)):
             needing.append(app)
     return {"steps": setup_steps(found, {}, has_init=True, is_root=os.geteuid() == 0), "needed_by": needing}

@@ -23,7 +23,7 @@ from mesh.sizes import manifest_size
 from scheduler.manifest.manifest import Manifest, VolumeSpec
 from scheduler.planning.cluster_view import look
 from scheduler.planning.filters import PlacementRequest, constraints, containers, empty_room
-from scheduler.planning.model import ClusterView, serving_release
+from scheduler.planning.model import ClusterView, asks_for_replication, serving_release
 from scheduler.planning.placement import Unplaced, landscape_of
 from scheduler.planning.volumes import RETRY_MS, choose_target, leaves_by_promotion, used_bytes
 
@@ -88,14 +88,17 @@ def specs_of(view: ClusterView, app: str) -> dict[str, VolumeSpec]:
     return {spec.name: spec for manifest in manifests if manifest is not None for spec in manifest.volumes}
 
 
-def wants_replication(view: ClusterView, record: AppVolumes) -> bool:
-    return any(spec.wants_replication for spec in specs_of(view, record.app).values())
+def requires_replication(view: ClusterView, record: AppVolumes) -> bool:
+    """Check whether a volume states `replicate: true`. Only then is a mesh that cannot provide it a fault."""
+    return any(spec.replicate for spec in specs_of(view, record.app).values())
 
 
 def why_not_replicated(view: ClusterView, record: AppVolumes, name: str) -> str:
     """Say why a volume that wants replication is a plain folder; "" for any other volume."""
     spec, volume = specs_of(view, record.app).get(name), record.volume(name)
-    if spec is None or not spec.wants_replication or volume is None or volume.is_replicated:
+    if spec is None or volume is None or volume.is_replicated:
+        return ""
+    if not asks_for_replication([spec], view.members.values()):
         return ""
     from scheduler.planning.conversion import why_plain
 

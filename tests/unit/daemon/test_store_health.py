@@ -98,6 +98,17 @@ def test_each_fault_has_its_alert():
     assert "`freecloud volumes recover notes`, which first says what would be lost" in waiting.hint
 
 
+def test_unsuitable_nodes_open_an_alert_only_if_the_manifest_states_replication():
+    nowhere = Placement(True, {}, frozenset(), frozenset(), frozenset())
+    without_fuse = health_of((A, B), nodes={"b": {"cannot_mount": "no FUSE"}})
+    constrained = health_of((A,), placement=replace(nowhere, excluded=dict.fromkeys("bc", "lacks a label")))
+    for health in (without_fuse, constrained):
+        assert codes(health) == ["volume-standby"]
+        assert codes(replace(health, is_required=False)) == []
+    (no_room,) = health_of((A,), placement=nowhere, is_required=False).problems()
+    assert "has no room" in no_room.summary and "`replicate: false`" in no_room.hint
+
+
 def test_only_the_nearest_standby_decides_whether_the_link_is_slow():
     def warning(*times):
         return health_of(nodes={"a": {"round_trips_ms": tuple(zip("bc", times, strict=True))}}).slow_link()

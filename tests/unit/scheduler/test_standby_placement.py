@@ -22,7 +22,7 @@ from tests.unit.daemon.test_volume_requests import refusal
 from tests.unit.scheduler.cluster import GIB, assigns, member, unassigns
 from tests.unit.scheduler.replicated import FOUR, ONE, THREE, TWO, Mesh, manifest
 
-MIXED = "{data: {path: data, replicate: true}, media: media}"
+MIXED = "{data: {path: data, replicate: true}, media: {path: media, replicate: false}}"
 
 
 def placement(mesh):
@@ -34,7 +34,11 @@ def test_an_app_fails_over_only_if_nothing_keeps_it_on_its_node():
         return failover_obstacle(mesh.view(), mesh.notes)
 
     assert obstacle(Mesh()) == "its volumes are not replicated"
-    assert obstacle(Mesh().replicate(TWO)) == ""
+    free = Mesh().replicate(TWO)
+    assert obstacle(free) == ""
+    assert summary(free.view(), free.notes)[0][-1] == "without n1, notes would fail over, and keep every synced write"
+    free.why_no_mount[TWO] = "/dev/fuse does not exist"
+    assert "no node with a standby can run it" in summary(free.view(), free.notes)[0][-1]
     assert obstacle(Mesh(manifest(MIXED)).replicate(TWO)) == "the volume media is not replicated"
     pinned = Mesh(replace(manifest(), node="n1")).replicate(TWO)
     assert obstacle(pinned) == "notes is tied to n1"
@@ -43,7 +47,10 @@ def test_an_app_fails_over_only_if_nothing_keeps_it_on_its_node():
     shared.deploy(replace(manifest(more="folders: {music: /srv/music}"), node="n1"))
     assert obstacle(shared) == "notes has a shared folder"
     assert summary(shared.view(), shared.notes) == (
-        ["replicated on n1, n2: notes/data"],
+        [
+            "replicated on n1, n2: notes/data",
+            "without n1, notes would wait for a recovery, and keep every synced write",
+        ],
         ["notes does not fail over by itself, because notes has a shared folder"],
     )
 

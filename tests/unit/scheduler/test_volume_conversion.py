@@ -50,7 +50,7 @@ def test_each_obstacle_is_named_and_its_end_begins_the_conversion():
     assert "n2 lacks the required label disk=ssd" in why
     assert "n3 has 256Mi of disk free, but a standby needs 512Mi" in why
     assert replication_texts.summary(mesh.view(), mesh.notes) == (
-        [],
+        ["without n1, notes would stop, and may lose recent writes"],
         [f"the volumes of notes are not replicated, because {why}"],
     )
     assert not mesh.begun()

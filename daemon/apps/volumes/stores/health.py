@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from consensus.ledger.features.replica_sets import CHAIN_MAX, Member
 from consensus.ledger.features.volume_records import AppVolumes, Replication
@@ -31,6 +32,7 @@ class Health:
     has_quorum: bool = True
     pair: Pair | None = None
     is_needed: bool = True  # an app that uses the volumes is meant to run
+    is_required: bool = True  # a volume states `replicate: true`, so unsuitable nodes deserve an alert
 
     def name(self, member: Member) -> str:
         return self.hosts[member.node].name
@@ -95,6 +97,13 @@ class Health:
             return f"the disk of {name} is full"
         return "" if node in self.placement.runners else f"{name} cannot run the app"
 
+    def why_no_successor(self) -> str:
+        """Say why each standby that works could not run the app. Return "" if one could, or none may be promoted."""
+        if self.obstacle or not all(map(self.is_up, self.group.replicas)):
+            return ""
+        reasons = [self.why_not_primary(each.node) for each in self.group.replicas]
+        return " and ".join(reasons) if all(reasons) else ""
+
     @property
     def commits(self) -> bool:
         """Whether a sync returns without waiting for a member to come back."""
@@ -128,8 +137,8 @@ class Health:
             return "the primary has not confirmed its standbys yet"
         if self.obstacle:
             return self.obstacle
-        if all(reasons := [self.why_not_primary(each.node) for each in group.replicas]):
-            return " and ".join(reasons)
+        if why := self.why_no_successor():
+            return why
         if not self.has_quorum:
             return "the mesh has no quorum"
         return "the mesh stops with its main node" if self._is_on_main_node else ""
@@ -254,15 +263,19 @@ class Health:
         app, group = self.record.app, self.group
         if not self.commits:
             return None
-        if not group.replicas and self._candidates:
+        expected = [node for node in self._candidates if self.is_required or node not in self.placement.excluded]
+        if not group.replicas and expected:
             summary = f"the volumes of {app} have a single copy, on {self.name(group.primary)}, because "
             silent = [group.joiner.node] if group.joiner else self._candidates
-            return self._warning(NO_STANDBY, summary + self._why_alone(), silent)
+            warning = self._warning(NO_STANDBY, summary + self._why_alone(), silent)
+            if warning.absent_node or group.joiner is not None:
+                return warning
+            return replace(warning, hint=f"{warning.hint}; to accept a single copy, give them `replicate: false`")
         if lagging := [each for each in group.replicas if not self.is_up(each)]:
             summary = f"the volumes of {app} cannot fail over, because {self.trouble(lagging[0])}"
             return self._warning(NO_STANDBY, summary, [each.node for each in lagging])
-        if group.replicas and all(reasons := [self.why_not_primary(each.node) for each in group.replicas]):
-            summary = f"the volumes of {app} cannot fail over, because {' and '.join(reasons)}"
+        if self.is_required and (why := self.why_no_successor()):
+            summary = f"the volumes of {app} cannot fail over, because {why}"
             return VolumeWarning(
                 NO_STANDBY, app, summary, "run `freecloud doctor` there, and see `freecloud nodes list`"
             )
@@ -295,5 +308,5 @@ class Health:
         time_ms, name = min(times)
         return (
             f"each sync of {self.record.app} waits {time_ms} ms for its nearest standby, on {name}; add a node near "
-            f"{self.name(self.group.primary)}, or keep files that need no replication in a plain volume"
+            f"{self.name(self.group.primary)}, or give its volumes `replicate: false`"
         )

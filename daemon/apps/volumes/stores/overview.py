@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from daemon.apps.volumes.mounts import running_users
 from daemon.apps.volumes.stores.health import Health
-from daemon.apps.volumes.warnings import absence
+from daemon.apps.volumes.warnings import absence, requires_replication
 from daemon.cluster.core import NodeCore
 from mesh.names import NodeId
 from scheduler.planning.model import ClusterView
@@ -34,6 +34,7 @@ def healths_of(core: NodeCore, view: ClusterView, reports: Reports) -> dict[str,
             has_quorum=core.ledger.leader is not None,
             pair=core.ledger.pair,
             is_needed=bool(running_users(view, app)),
+            is_required=requires_replication(view, record),
         )
         for app, record in sorted(view.volumes.items())
         if record.replication is not None

@@ -63,7 +63,7 @@ class Volume(TypedDict):
     saved_age_s: float | None  # Seconds since then
     app_port: NotRequired[int]  # The `$PORT` that its app keeps; absent until a process app has run with it
     replication: NotRequired[VolumeReplication]  # Absent for a plain folder
-    why_not_replicated: NotRequired[str]  # Only for a plain folder that has `replicate: true`
+    why_not_replicated: NotRequired[str]  # Only for a plain folder that is meant to be replicated
 
 
 class SnapshotVolume(TypedDict):

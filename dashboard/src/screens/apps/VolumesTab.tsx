@@ -211,7 +211,7 @@ function VolumeItem({ volume }: { volume: Volume }) {
         ]}
       />
       {volume.why_not_replicated && (
-        <Alert tone="warning" title="This volume is not replicated">
+        <Alert tone="accent" title="This volume is not replicated">
           <Sentence text={volume.why_not_replicated} />
         </Alert>
       )}

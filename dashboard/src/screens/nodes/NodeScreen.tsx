@@ -18,6 +18,7 @@ import { LabelChips, StateBadges } from "@/screens/nodes/badges";
 import { isResponding, lastHeard, roleName } from "@/screens/nodes/describe";
 import { NodeDisk } from "@/screens/nodes/NodeDisk";
 import { NodeHealth } from "@/screens/nodes/NodeHealth";
+import { NodeLoss } from "@/screens/nodes/NodeLoss";
 import { NodeReplicas } from "@/screens/nodes/NodeReplicas";
 import { NodeSleepCard } from "@/screens/nodes/NodeSleepCard";
 import type { Node } from "@sdk/schema";
@@ -112,6 +113,7 @@ function Details({ node, onRequest }: { node: Node; onRequest: OnRequest }) {
       {node.trusted &&
         (node.state === "down" || node.state === "left" ? <NoCharts name={node.name} /> : <Charts name={node.name} />)}
       <NodeReplicas node={node} />
+      <NodeLoss name={node.name} />
       {node.trusted && isResponding(node) && <NodeDisk name={node.name} />}
       {!hasProblem && health}
     </>

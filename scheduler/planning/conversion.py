@@ -5,6 +5,8 @@ A conversion makes the store from plain folders. Later, a move on their own node
 
 from __future__ import annotations
 
+from math import inf
+
 from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Outcome, Reason, VolumeOperation
 from consensus.ledger.records import MemberStatus, ReleaseState
 from mesh.backoff import delay_s
@@ -22,6 +24,9 @@ RETRY_FIRST_S, RETRY_S_MAX = 60.0, 6 * 3600.0
 SETTLE_S = 10.0
 """The time after a rollout in which its deploy still requests the front page, or goes on to the app's processes."""
 
+UNUSED_S = 3600.0
+"""The time after which volumes that no app uses leave their store, so that its processes end."""
+
 NEVER_USED = "no run has used the volumes"
 
 
@@ -35,6 +40,8 @@ def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]
 
     The volumes that the manifest does not name join if all others do, because a plain one would prevent a failover.
     """
+    if unused_left_s(view, record) <= 0:
+        return ()
     specs = _specs(view, record.app)
     takes_unnamed = bool(specs) and all(s.wants_replication for s in specs.values())
     names = []
@@ -46,6 +53,17 @@ def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]
         if belongs:
             names.append(volume.name)
     return tuple(names)
+
+
+def unused_left_s(view: ClusterView, record: AppVolumes) -> float:
+    """Return the time until the store of a removed app ends. Nothing writes, so a snapshot then protects as well.
+
+    A volume without any snapshot may have `snapshots: off`, and therefore keeps its standbys.
+    """
+    since = view.seen.unused_stores.get(record.app)
+    if since is None or not all(volume.snapshot for volume in record.volumes):
+        return inf
+    return since + UNUSED_S - view.now
 
 
 def due_operation(view: ClusterView, record: AppVolumes) -> VolumeOperation | None:
@@ -92,7 +110,7 @@ def mesh_obstacle(view: ClusterView, record: AppVolumes) -> str:
     home = filters.empty_room(view, view.members[record.node])
     if home.member.is_part_time:
         return f"{home.member.name} is part-time; run `freecloud volumes move {record.app}`"
-    if why := standbys.mount_refusal(home):
+    if why := standbys.mount_refusal(home) or standbys.space_refusal(home, "its store", 0):
         return f"{home.member.name} {why}"
     users = sharing.users_of(view, record.app)
     others = [room for room in rooms if room.member.node_id != record.node]

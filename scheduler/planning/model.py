@@ -111,6 +111,7 @@ class LeaderObservations:
     first_failures: Mapping[str, FirstFailure] = field(default_factory=dict)  # by app, during its rollout
     pauses: Mapping[str, Pause] = field(default_factory=dict)  # by app
     presumed_serving: frozenset[Assignment] = frozenset()  # healthy once or older than this leader; no failure since
+    unused_stores: Mapping[str, float] = field(default_factory=dict)  # app → since when no app uses its store
 
 
 LONG_SEEN = LeaderObservations(led_since=-inf)

@@ -25,7 +25,7 @@ from scheduler.planning.scores import score
 from scheduler.replication.volume_model import Placement
 
 STORE_SPARE_BYTES = 512 * MIB
-"""The disk space that a new standby must have beyond the volumes, for its log, its metadata and a reserve."""
+"""The disk space that a new store must have beyond the volumes, for its log, its metadata and a reserve."""
 
 _IS_AVAILABLE = (filters.removed, filters.out, filters.draining, filters.heard)
 _HAS_TOOLS = (filters.takes_apps, filters.constraints, filters.interpreter, filters.services, filters.containers)
@@ -144,11 +144,16 @@ def holder_refusal(room: NodeAllocation, record: AppVolumes, users: Sequence[Man
         return "is not always on"
     if record.replication is not None and record.replication.member_on(room.member.node_id) is not None:
         return ""
-    needed = sum(volume.used_bytes for volume in record.volumes) + STORE_SPARE_BYTES
+    return space_refusal(room, "a standby", sum(volume.used_bytes for volume in record.volumes))
+
+
+def space_refusal(room: NodeAllocation, store: str, content_bytes: int) -> str:
+    """Say why a node's disk is too full for a new store; "" if it is not."""
+    needed = content_bytes + STORE_SPARE_BYTES
     if room.record.disk_free_bytes >= needed:
         return ""
     free = manifest_size(room.record.disk_free_bytes // MIB * MIB)
-    return f"has {free} of disk free, but a standby needs {manifest_size(-(-needed // MIB) * MIB)}"
+    return f"has {free} of disk free, but {store} needs {manifest_size(-(-needed // MIB) * MIB)}"
 
 
 def mount_refusal(room: NodeAllocation) -> str:

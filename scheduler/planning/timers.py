@@ -28,6 +28,7 @@ from scheduler.planning.model import (
     is_preparing,
 )
 from scheduler.planning.rollout import start_failure
+from scheduler.planning.sharing import users_of
 
 TROUBLE_RESTARTS = 5
 """Restarts after which a replica that still is not healthy tries another node: with the default back-off (1, 2, 4, 8,
@@ -52,7 +53,13 @@ def observe(before: LeaderObservations, view: ClusterView) -> LeaderObservations
         first_failures=_first_failures(before, view),
         pauses=_pauses(before, view),
         presumed_serving=_presumed_serving(before, view),
+        unused_stores=_unused_stores(before, view),
     )
+
+
+def _unused_stores(before: LeaderObservations, view: ClusterView) -> Mapping[str, float]:
+    removed = (app for app, record in view.volumes.items() if record.replication is not None and app not in view.apps)
+    return {app: before.unused_stores.get(app, view.now) for app in removed if not users_of(view, app)}
 
 
 def _presumed_serving(before: LeaderObservations, view: ClusterView) -> frozenset[Assignment]:

@@ -217,10 +217,12 @@ class VolumePlanner:
 
         view = self._view
         if (due := conversion.due_operation(view, record)) is None:
+            self._next_check_s = min(self._next_check_s, max(conversion.unused_left_s(view, record), 1.0))
             return
         what = "replicate the volumes"
         if due.kind is OperationKind.MOVE and not due.is_replicated:
-            what = "turn the volumes with `replicate: false` into plain folders"
+            which = "unused volumes" if record.app in view.seen.unused_stores else "volumes with `replicate: false`"
+            what = f"turn the {which} into plain folders"
         if why := conversion.obstacle(view, record):
             self._note(record, f"cannot {what}: {why}")
         elif pause_s := conversion.pause_s(view, record):
@@ -250,6 +252,8 @@ class VolumePlanner:
         view, source = self._view, self._view.name_of(record.node)
         if view.is_gone(operation.target):
             return f"{view.name_of(operation.target)} went down"
+        if operation.kind is OperationKind.CONVERT and operation.phase is Phase.SAVING and _is_declined(view, record):
+            return "the manifest now has `replicate: false`"
         if operation.kind is OperationKind.RECOVER and operation.target != record.node:
             return f"{source} came back" if operation.is_automatic and not view.is_gone(record.node) else ""
         return f"{source} went down" if view.is_gone(record.node) and operation.phase is not Phase.FINISHING else ""
@@ -309,6 +313,15 @@ class VolumePlanner:
 
     def _note(self, record: AppVolumes, text: str) -> None:
         self._reasons.append(Reason(record.app, text))
+
+
+def _is_declined(view: ClusterView, record: AppVolumes) -> bool:
+    """Return whether the newest release keeps a volume plain that the running conversion would replicate."""
+    app = view.apps.get(record.app)
+    manifest = None if app is None else view.manifest_of(app.name, app.current)
+    if manifest is None or record.operation is None:
+        return False
+    return any(spec.replicate is False and spec.name in record.operation.names for spec in manifest.volumes)
 
 
 def concerns_replication(view: ClusterView, record: AppVolumes) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.features.volume_records import AbortOperation, AddVolume, BeginOperation, OperationKind
+from consensus.ledger.ledger_entries import RemoveApp
 from gossip.members import MemberState
 from mesh.errors import UsageError
 from mesh.levels import GATE
@@ -180,3 +181,32 @@ def test_a_volume_without_the_key_stays_replicated_and_cannot_become_writes():
     assert mesh.notes.operation is None
     with pytest.raises(UsageError, match="cannot have `writes`"):
         replication_texts.check_release(mesh.notes, manifest("{data: {writes: data}}"))
+
+
+def test_a_nearly_full_node_keeps_its_plain_folders():
+    mesh = Mesh()
+    mesh.machines[ONE].disk_bytes = 256 << 20
+    assert "n1 has 256Mi of disk free, but its store needs 512Mi" in mesh.reasons()
+    assert not mesh.begun()
+
+
+def test_a_release_that_declines_replication_ends_a_conversion_before_its_stop():
+    mesh = Mesh()
+    mesh.act()
+    assert mesh.notes.operation.kind is OperationKind.CONVERT
+    mesh.deploy(manifest("{data: {path: data, replicate: false}}"))
+    mesh.settle()
+    assert (mesh.notes.operation, mesh.notes.replication) == (None, None)
+
+
+def test_the_store_of_a_removed_app_ends_after_an_hour():
+    mesh = Mesh().replicate(TWO)
+    mesh.say(RemoveApp("notes"))
+    mesh.settle()
+    assert mesh.notes.operation is None
+    assert mesh.plan().next_check_s <= conversion.UNUSED_S
+    mesh.now += conversion.UNUSED_S
+    mesh.act()
+    mesh.finish_operation()
+    assert mesh.notes.replication is None
+    assert not mesh.plan().entries

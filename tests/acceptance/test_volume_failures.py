@@ -77,6 +77,10 @@ def test_a_recovery_continues_from_the_snapshot_and_the_old_node_keeps_its_folde
     assert notes_in(mesh.folder / "old.tar") == {1, 2}
     run(other, "volumes", "rm", APP, "--set-aside", "--yes")
     wait_until("the folder is deleted", lambda: not (old.home / "volumes" / APP).exists())
+    run(other, "volumes", "move", APP, old.name)
+    assert (ask(other, APP, "/node"), ask(other, APP, "/notes")) == (old.name, [1, 3])
+    tolerance = other.status()["tolerance"]
+    assert (tolerance["volumes_need"], tolerance["volumes"][0]["lose_writes"]) == ([old.name], [APP])
 
 
 @pytest.mark.nightly

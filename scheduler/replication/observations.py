@@ -48,6 +48,7 @@ class Symptom(Enum):
     RESTARTING = auto()  # its daemon has announced a restart
     UNUSABLE = auto()  # its node does not suit the app that needs it
     REQUESTED = auto()  # a move has not ended
+    FAR = auto()  # the primary's standbys are far from it, and a free node is near
 
 
 class MemberReport(Protocol):

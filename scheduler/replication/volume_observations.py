@@ -18,6 +18,9 @@ from scheduler.replication.volume_model import NodeReport, Placement, StoreRepor
 RESTART_S = 60.0
 """The longest time for which an announced restart of its daemon excuses the silence of a primary's node."""
 
+FAR_MS = 20
+"""The round trip above which a standby gives way to a nearer node."""
+
 NEAR_MS = 10
 """Round trips count as equal in steps of this size."""
 
@@ -93,10 +96,19 @@ class VolumeObservations(Observations[StoreReport]):
 
     def _symptoms(self) -> Iterator[tuple[Symptom, str]]:
         yield from super()._symptoms()
+        if self._has_nearer_node():
+            yield Symptom.FAR, self.group.primary.id
         if (move := self.replication.move) is not None:
             yield Symptom.REQUESTED, move.id
             if self.target_problem(move.target):
                 yield Symptom.UNUSABLE, move.id
+
+    def _has_nearer_node(self) -> bool:
+        """Check whether a free node would halve the round trip that each sync waits for."""
+        nearest_ms = min((self.round_trip_ms(each.node) for each in self.group.replicas), default=inf)
+        if not FAR_MS < nearest_ms < inf or (node := self.candidate()) is None:
+            return False
+        return self.can_run(node) and 2 * self.round_trip_ms(node) <= nearest_ms
 
     def _conditions(self, member: Member) -> dict[Symptom, bool]:
         group, conditions = self.group, super()._conditions(member)

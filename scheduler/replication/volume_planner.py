@@ -31,6 +31,9 @@ UNUSABLE_S = 60.0
 UNUSABLE_STANDBY_S = 300.0
 """The same for a standby's node. It is longer, because a lack of memory may pass, and a new store costs a copy."""
 
+FAR_S = 600.0
+"""The time for which a free node must be much nearer than the standbys, because replacing one costs a copy."""
+
 BUILD_S = 1800.0
 """The time after which a requested move no longer waits for the target's build."""
 
@@ -95,7 +98,8 @@ class VolumePlanner:
         if not seen.leads():
             return None
         change = membership.repair(seen) or _go_on(seen) or membership.remove_leaving(seen) or _hand_over(seen)
-        return change or _remove_unsuitable(seen) or _make_room(seen) or membership.grow(seen, self._new_id)
+        change = change or _remove_unsuitable(seen) or _make_room(seen) or _remove_far(seen)
+        return change or membership.grow(seen, self._new_id)
 
 
 def _keep_second_copy(seen: VolumeObservations, change: MemberChange) -> MemberChange:
@@ -212,6 +216,20 @@ def _make_room(seen: VolumeObservations) -> MemberChange | None:
         return seen.streams(standby), is_staying, seen.may_promote(standby), -seen.distance(standby.node)
 
     return MemberChange(Step.REMOVE, min(reversed(group.replicas), key=worth), reason)
+
+
+def _remove_far(seen: VolumeObservations) -> MemberChange | None:
+    """Remove the farther of two working standbys, so that a near node gets its place."""
+    group = seen.group
+    is_steady = group.in_sync and group.joiner is None and seen.replication.move is None
+    if not is_steady or len(group.chain) < CHAIN_MAX or not seen.lasts(Symptom.FAR, group.primary, FAR_S):
+        return None
+    if not all(seen.streams(each) and not seen.departure(each) for each in group.replicas):
+        return None
+    farthest = max(group.replicas, key=lambda each: (not seen.may_promote(each), seen.round_trip_ms(each.node)))
+    return MemberChange(
+        Step.REMOVE, farthest, f"{seen.name(farthest)} is far from the primary, and another node is near"
+    )
 
 
 def _why_abort(seen: VolumeObservations, move: VolumeOperation) -> str:

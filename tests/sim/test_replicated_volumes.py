@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Step
 from consensus.ledger.features.volume_records import AbortOperation
 from consensus.ledger.ledger_state import LedgerState
+from scheduler.replication import volume_planner
 from scheduler.replication.volume_observations import RESTART_S
 from scheduler.replication.volume_planner import UNUSABLE_STANDBY_S
 from tests.sim.postgres import TICK_S
@@ -347,6 +348,18 @@ def test_standbys_are_near_the_primary():
     world.distances = {node.id: 80 for node in far} | {near.id: 15, nearer.id: 1}
     world.run(30)
     assert standby_nodes(world) == [nearer, near]
+
+
+def test_a_far_standby_gives_way_to_a_node_that_stays_near(monkeypatch):
+    monkeypatch.setattr(volume_planner, "FAR_S", 20.0)
+    world = calm(4)
+    (free,), (kept, farthest) = free_nodes(world), standby_nodes(world)
+    world.distances = {free.id: 1, kept.id: 60, farthest.id: 80}
+    world.run(15)
+    assert standby_nodes(world) == [kept, farthest]
+    world.run(45)
+    assert standby_nodes(world) == [kept, free]
+    assert world.steps[Step.REMOVE] == 1
 
 
 @pytest.mark.nightly

@@ -1,4 +1,4 @@
-"""Keeps the serving releases prepared on the nodes that have a standby of their volumes.
+"""Keeps the serving and the rolling releases prepared on the nodes that have a standby of their volumes.
 
     apps/.standby/APP.DIGEST/    work/, its inventory and build.json, as in a replica's folder before its first start
 
@@ -30,7 +30,7 @@ from scheduler.agent.replica_files import STANDBY, ReplicaFolder
 from scheduler.agent.written_files import INVENTORY
 from scheduler.builds.store import digest
 from scheduler.planning.cluster_view import look
-from scheduler.planning.standbys import may_fail_over, releases_to_prepare
+from scheduler.planning.standbys import may_fail_over, releases_to_build
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.volumes.folders import sync_path
 
@@ -45,7 +45,7 @@ PROBLEM_CHARACTERS_MAX = 100
 
 @dataclass(slots=True)
 class _Preparation:
-    """The work for one app, which ends when its release or its secrets change."""
+    """The work for one release, which ends when that is replaced or its secrets change."""
 
     plan: ReplicaPlan
     inputs: object
@@ -70,7 +70,7 @@ class StandbyBuilds:
     ) -> None:
         self._me, self._around, self._plan_for, self._on_change = me, around, plan_for, on_change
         self._root = around.folders.apps / STANDBY
-        self._preparations: dict[str, _Preparation] = {}  # by app
+        self._preparations: dict[tuple[str, int], _Preparation] = {}  # by app and release
         self._turn = trio.Lock()  # one at a time, because the node's replicas matter more
         self._folder_locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)  # by app
         self._is_tidy = False
@@ -82,14 +82,14 @@ class StandbyBuilds:
     def compare(self, nursery: trio.Nursery, state: LedgerState) -> None:
         """Follow the cluster state. A primary's node keeps what is ready for its next replica, and prepares nothing."""
         wanted, before = self._wanted(state), self.reports()
-        for app, known in list(self._preparations.items()):
-            plan, is_primary = wanted.get(app, (None, False))
+        for key, known in list(self._preparations.items()):
+            plan, is_primary = wanted.get(key, (None, False))
             if plan is None or _inputs(state, plan) != known.inputs or (is_primary and known.problem):
-                self._preparations.pop(app).scope.cancel()
+                self._preparations.pop(key).scope.cancel()
                 self._is_tidy = False
-        for app, (plan, is_primary) in wanted.items():
-            if app not in self._preparations and not is_primary:
-                preparation = self._preparations[app] = _Preparation(plan, _inputs(state, plan))
+        for key, (plan, is_primary) in wanted.items():
+            if key not in self._preparations and not is_primary:
+                preparation = self._preparations[key] = _Preparation(plan, _inputs(state, plan))
                 nursery.start_soon(self._keep_trying, preparation)
         if not self._is_tidy:
             self._is_tidy = True
@@ -103,15 +103,16 @@ class StandbyBuilds:
 
     async def give(self, plan: ReplicaPlan, folder: ReplicaFolder) -> None:
         """Give a replica without a copy of its release the prepared one, if that is ready and has the same build."""
-        known = self._preparations.get(plan.app)
-        if known is None or not known.is_ready or plan.container is not None or known.plan.release != plan.release:
+        key = plan.app, plan.release
+        known = self._preparations.get(key)
+        if known is None or not known.is_ready or plan.container is not None:
             return
         if self._folder(plan) != self._folder(known.plan):
             return
         async with self._folder_locks[plan.app]:
-            if self._preparations.get(plan.app) is not known:
+            if self._preparations.get(key) is not known:
                 return
-            del self._preparations[plan.app]
+            del self._preparations[key]
             self._is_tidy = False
             self._on_change()
             await trio.to_thread.run_sync(self._move, plan, folder)
@@ -129,18 +130,18 @@ class StandbyBuilds:
         sync_path(source.path)
         replica_files.make_folder(folder, self._around.sandbox, replica_files.user_of(plan))
 
-    def _wanted(self, state: LedgerState) -> dict[str, tuple[ReplicaPlan, bool]]:
-        """Return the plan of each app to prepare, and whether this node has the primary of its volumes."""
+    def _wanted(self, state: LedgerState) -> dict[tuple[str, int], tuple[ReplicaPlan, bool]]:
+        """Return the plan of each release to prepare, and whether this node has the primary of its volumes."""
         view, wanted = look(trio.current_time(), state, {}), {}
         for record in view.volumes.values():
             if record.replication is None or record.replication.member_on(self._me) is None:
                 continue
             if not may_fail_over(view, record):
                 continue
-            for app, release in releases_to_prepare(view, record.app):
+            for app, release in releases_to_build(view, record.app):
                 with Isolation(f"planning the standby of {app}"):
                     plan = self._plan_for(Assignment(f"{app}-0", app, release, self._me, 0, 0, ""))
-                    wanted[app] = plan, record.node == self._me
+                    wanted[app, release] = plan, record.node == self._me
         return wanted
 
     def _folder(self, plan: ReplicaPlan) -> ReplicaFolder:

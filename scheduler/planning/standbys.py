@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from consensus.ledger.features.volume_records import AppVolumes
-from consensus.ledger.records import MemberStatus
+from consensus.ledger.records import MemberStatus, ReleaseState
 from gossip.record import StandbyBuildReport
 from mesh.names import NodeId
 from mesh.sizes import manifest_size
@@ -42,6 +42,13 @@ def releases_to_prepare(view: ClusterView, owner: str) -> list[tuple[str, int]]:
     """Return the serving release of each app that has or mounts an app's volumes, whether or not it runs now."""
     keys = ((name, serving_release(app)) for name, app in sorted(view.apps.items()))
     return [key for key in keys if (manifest := view.manifest_of(*key)) is not None and manifest.volume_app == owner]
+
+
+def releases_to_build(view: ClusterView, owner: str) -> list[tuple[str, int]]:
+    """Add the releases that are replacing those, so that a failover right after a deploy need not build."""
+    serving = releases_to_prepare(view, owner)
+    rolling = ((name, view.apps[name].current) for name, _ in serving if view.apps[name].state is ReleaseState.ROLLING)
+    return serving + [key for key in rolling if (new := view.manifest_of(*key)) is not None and new.volume_app == owner]
 
 
 def tie_of(users: Sequence[Manifest]) -> str:

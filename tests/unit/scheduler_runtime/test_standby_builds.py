@@ -129,3 +129,17 @@ async def test_a_failure_is_reported_and_tried_again(tmp_path, monkeypatch):
         await node.until_reported(StandbyBuildReport("web", 1, "nobody has the bundle source"))
         sources.bundles["source"] = source
         await node.until_reported(StandbyBuildReport("web", 1))
+
+
+async def test_a_release_is_prepared_during_its_rollout_beside_the_serving_one(tmp_path):
+    async with Standby(tmp_path).running() as node:
+        node.deploy("")
+        node.set_members("other", None)
+        number = node.ledger.deploy(MANIFEST + VOLUMES + BUILD, "source")
+        app = replace(node.ledger.state.apps["web"], state=ReleaseState.ROLLING, previous_stable=1)
+        node.ledger.say(SetApp(number, app))
+        await node.until_reported(StandbyBuildReport("web", 1), StandbyBuildReport("web", 2))
+        node.ledger.say(SetApp(number, replace(app, state=ReleaseState.STABLE)))
+        await node.until_reported(StandbyBuildReport("web", 2))
+        await node.until_tidy(1)
+        assert (node.folders[0].work / "built").read_text() == "one\n"

@@ -39,7 +39,7 @@ FILL = (
     " && chown -R 999:998 private && chown -h 65534:5 link && chown 33:34 tool && chmod 6755 tool && chown 1000 ."
 )
 LIST = "find /data /empty ! -type s | sort | xargs stat -c '%N %F %u:%g %a'; cat /data/private/table"
-VOLUMES = "volumes: {data: /data, empty: /empty}\n"
+VOLUMES = "volumes: {data: {path: /data, replicate: false}, empty: {path: /empty, replicate: false}}\n"
 
 
 @contextmanager
@@ -192,7 +192,7 @@ def test_a_compose_service_mounts_a_volume_before_its_owner_is_deployed(tmp_path
 def test_an_app_that_mounts_a_volume_stops_before_that_fails_over(tmp_path):
     with new_mesh(3) as mesh:
         node = mesh.nodes[0]
-        deploy(node, tmp_path, "php", "volumes: {data: {path: none, failover: 30s}}\nreplicas: 0\n")
+        deploy(node, tmp_path, "php", "volumes: {data: {path: none, failover: 30s, replicate: false}}\nreplicas: 0\n")
         deploy(node, tmp_path, "web", "mounts: {/data: php/data}\n", files=SEED)
         run_volumes(node, "snapshot", "php")
         old = holder(mesh, node, "php/data")

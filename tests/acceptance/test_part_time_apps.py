@@ -96,7 +96,7 @@ def test_replicas_leave_a_node_that_becomes_part_time_and_volumes_wait_for_the_u
     laptop = mesh.add()
     for version in (1, 2, 3):
         deploy(laptop, mesh.folder, version)
-    notes_app.deploy(laptop, mesh.folder, "notes")
+    notes_app.deploy_plain(laptop, mesh.folder, "notes")
     notes_app.ask(laptop, "notes", "/add/7")
     server = mesh.add()
     mesh.settle()

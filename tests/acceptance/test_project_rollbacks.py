@@ -91,7 +91,7 @@ services:
     ports: ["18093:8000"]
     x-freecloud: {{rollout: {{deadline: $DEADLINE}}}}
 volumes:
-  data:
+  data: {{x-freecloud: {{replicate: false}}}}  # the test takes its folder away
   media:
 """
 BROKEN_PAGE = "#!/bin/sh\nprintf 'Status: 500 Error\\r\\n\\r\\n'\n"

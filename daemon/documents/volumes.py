@@ -166,7 +166,7 @@ class ReplicationSupport(TypedDict):
     """The result of checking that a node can mount replicated volumes. Without that, it can only be a standby."""
 
     steps: list[SetupStep]  # What its machine lacks; empty if nothing
-    needed_by: list[str]  # Apps with `replicate: true` whose volumes or stores are on this node
+    needed_by: list[str]  # Apps with a primary on this node, or with `replicate: true` and volumes or a store here
 
 
 class ImportRoom(TypedDict):

@@ -58,6 +58,8 @@ def with_added(manifest: Manifest, added: Iterable[VolumeSpec]) -> Manifest:
         absorbed = {each.name for each in spec.sources if is_within(each.path, spec.path)}
         kept = [each for each in volumes if each.name not in absorbed and not _is_replaced(each, [spec])]
         new = replace(spec, is_found=True, failover_s=manifest.failover_s)
+        if {each.replicate for each in manifest.volumes} == {False}:
+            new = replace(new, replicate=False)  # the owner has declined a store
         volumes = [*(_with_room_for(each, spec) for each in kept), new]
     if (autoscale := manifest.autoscale) is not None:
         autoscale = replace(autoscale, min=min(autoscale.min, 1), max=1)

@@ -39,7 +39,8 @@ def summary(view: ClusterView, record: AppVolumes) -> tuple[list[str], list[str]
             notices.append(f"replicated once the first standby has its copy: {stored}")
         if why := standbys.failover_obstacle(view, record):
             shortfalls.append(f"{record.app} does not fail over by itself, because {why}")
-    if loss := _loss(view, record):
+    is_installed = manifest is not None and manifest.installation is not None  # an install ends with its own lines
+    if not is_installed and (loss := _loss(view, record)):
         notices.append(loss)
     return notices, warnings
 

@@ -14,8 +14,12 @@ QUORUM_NODES = 3
 """With fewer always-on nodes, the loss of one can stop the mesh."""
 
 
-def node_loss(state: LedgerState, members: Mapping[str, Manifest]) -> list[str]:
-    """Return one sentence for each kind of data, by the mesh as it is now."""
+def node_loss(state: LedgerState, members: Mapping[str, Manifest], unable: Mapping[str, str]) -> list[str]:
+    """Return one sentence for each kind of data, by the mesh as it is now.
+
+    Args:
+        unable: For an app with replicated volumes, why none of its standbys could run it.
+    """
     nodes = [each for each in state.active_members().values() if each.trusted and each.is_always_on]
     backup = (
         "the last scheduled backup" if BACKUP_SCHEDULE in state.secrets else "a backup; `freecloud backup` makes one"
@@ -27,7 +31,7 @@ def node_loss(state: LedgerState, members: Mapping[str, Manifest]) -> list[str]:
     ]
     if len(nodes) <= 1:
         return [f"the mesh has one always-on node, so if its disk is lost, you need {backup}", *shared]
-    lines = shared + [_volume_loss(state, each) for each in members.values() if each.volumes]
+    lines = shared + [_volume_loss(state, each, unable.get(each.name, "")) for each in members.values() if each.volumes]
     if any(state.postgres.database_of(app) for app in members):
         lines.append(_database_loss(state, len(nodes)))
     lines = lines or ["it has no volume, so another node starts it again and no data is lost"]
@@ -37,11 +41,13 @@ def node_loss(state: LedgerState, members: Mapping[str, Manifest]) -> list[str]:
     return lines
 
 
-def _volume_loss(state: LedgerState, manifest: Manifest) -> str:
+def _volume_loss(state: LedgerState, manifest: Manifest, why_unable: str) -> str:
     app, record = manifest.name, state.volumes.apps.get(manifest.name)
     member = None if record is None else state.members.get(record.node)
     is_tied = bool(manifest.node or manifest.folders)
     if record is not None and record.is_fully_replicated and record.replication is not None and not is_tied:
+        if why_unable:
+            return f"{app} has a copy of its synced writes on another node, but cannot fail over: {why_unable}"
         return _replicated_loss(state, record.app, record.replication)
     intervals = [each.snapshot_s for each in manifest.volumes]
     longest = max(intervals)

@@ -9,6 +9,7 @@ from daemon.apps.catalog.entry import Entry, is_older
 from daemon.apps.catalog.questions import Question
 from daemon.apps.catalog.shipped import shipped_entries
 from daemon.apps.projects.members import all_projects, members_of
+from daemon.apps.volumes.warnings import current_view
 from daemon.deploys.catalog.node_loss import node_loss
 from daemon.deploys.catalog.urls import describe_urls
 from daemon.deploys.components import AppComponents
@@ -79,6 +80,7 @@ def _installation(services: AppComponents, name: str, entries: dict[str, Entry])
     state = services.ledger.state
     record, members = installed_as(state, name), members_of(state, name)
     urls, note = describe_urls(services, members[name], record)
+    healths = services.volumes.healths(current_view(services))
     shipped = None if record.is_own or record.entry not in entries else entries[record.entry].record
     has_update = (
         shipped is not None and shipped.digest != record.digest and not is_older(shipped.version, record.version)
@@ -99,7 +101,7 @@ def _installation(services: AppComponents, name: str, entries: dict[str, Entry])
             "has_password": bool(record.password_variable),
             "note": record.note.replace("{name}", name),
         },
-        "node_loss": node_loss(state, members),
+        "node_loss": node_loss(state, members, {app: each.why_no_successor() for app, each in healths.items()}),
     }
 
 

@@ -5,6 +5,7 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -284,3 +285,10 @@ def test_a_volume_that_was_renamed_twice_knows_both_former_names():
     second = inherit_volumes(manifest("volumes: {b: data}"), manifest("volumes: {a: data}"))
     (third,) = inherit_volumes(manifest("volumes: {c: data}"), second).volumes
     assert [(each.name, each.successor) for each in third.sources] == [("b", ""), ("a", "b")]
+
+
+def test_a_found_volume_is_plain_if_all_others_decline_replication():
+    found = volumes_for(["data/a.db"], {"."}, (), (), ())
+    plain = replace(manifest(), volumes=(VolumeSpec("media", "media", replicate=False),))
+    assert [each.replicate for each in with_added(plain, found).volumes] == [False, False]
+    assert [each.replicate for each in with_added(manifest(), found).volumes] == [None]

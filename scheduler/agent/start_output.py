@@ -12,14 +12,18 @@ import time
 
 import trio
 
-from scheduler.agent import container_starts, file_kinds
-from scheduler.agent.generated_assets import generated_assets
+from mesh.errors import FreecloudError
+from scheduler.agent import container_starts, start_files
 from scheduler.agent.replica_files import ReplicaFolder
-from scheduler.agent.written_files import INVENTORY, add_to_inventory, is_sqlite, read_inventory, written_below
+from scheduler.agent.written_files import INVENTORY, stored_mount
 from scheduler.manifest.manifest import STATIC
 from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.volumes.calls import call
 
 logger = logging.getLogger(__name__)
+
+STORE_S = 10.0
+"""The limit for a folder in a store, whose changes may wait for a standby."""
 
 
 class StartOutput:
@@ -36,7 +40,7 @@ class StartOutput:
         if self._plan.container is not None:
             await trio.to_thread.run_sync(container_starts.begin, self._folder.work)
         elif self._plan.runtime != STATIC and (self._folder.path / INVENTORY).exists():
-            self._earlier = await trio.to_thread.run_sync(self._list_written)
+            self._earlier = await trio.to_thread.run_sync(start_files.list_written, self._folder.path, self._mounts())
 
     def end(self) -> None:
         if not self._has_ended.is_set():
@@ -53,7 +57,7 @@ class StartOutput:
                 if self._plan.container is not None:
                     await trio.to_thread.run_sync(self._record_end)
                 elif (earlier := self._earlier) is not None:
-                    await trio.to_thread.run_sync(self._record, earlier)
+                    await self._record(earlier)
 
     def _record_end(self) -> None:
         try:
@@ -65,18 +69,13 @@ class StartOutput:
         volumes = [each for each in self._plan.volumes if not each.is_merged]
         return {each.path for each in volumes} | {each.path for each in self._plan.folders}
 
-    def _list_written(self) -> set[str]:
-        return set(written_below(self._folder.work, read_inventory(self._folder.path), ".", self._mounts()))
-
-    def _record(self, earlier: set[str]) -> None:
-        work = self._folder.work
+    async def _record(self, earlier: set[str]) -> None:
+        folder, mounts, mount = self._folder.path, self._mounts(), stored_mount(self._folder.work)
         try:
-            inventory = read_inventory(self._folder.path)
-            written = written_below(work, inventory, ".", self._mounts()).items()
-            new = {path: each for path, each in written if path not in earlier and each.st_mtime_ns <= self._end_ns}
-            output = {*generated_assets(new, inventory), *(new.keys() & inventory.keys())}
-            databases = {path for path in output if file_kinds.is_database(path) or is_sqlite(work, path, new[path])}
-            if output - databases:
-                add_to_inventory(self._folder.path, {path: new[path] for path in output - databases})
-        except OSError as error:  # the files then count as the app's, which loses nothing
+            if mount is None or mount.stored_work is None:
+                await trio.to_thread.run_sync(start_files.record, folder, mounts, earlier, self._end_ns)
+                return
+            with trio.move_on_after(STORE_S):
+                await call(mount, start_files.record_first, mount.stored_work.parent, mounts, self._end_ns)
+        except (FreecloudError, OSError) as error:  # the files then count as the app's, which loses nothing
             logger.warning("cannot record what the start of %s has generated: %s", self._plan.replica_id, error)

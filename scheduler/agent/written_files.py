@@ -1,7 +1,7 @@
 """Finds what a process app has written in its replica's folder, and which of that is data.
 
 The folder's *inventory* has the size and the modification time of each file that the release shipped or built.
-The functions that are not `async` block.
+The functions that are not `async` block. Child processes call them too, so the others import trio late.
 """
 
 from __future__ import annotations
@@ -11,26 +11,26 @@ import json
 import os
 import secrets
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
-
-import trio
 
 from mesh.dataclass import dataclass
 from scheduler.agent import app_tree, file_kinds
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.context import fetch_source
 from scheduler.agent.generated_assets import generated_assets
 from scheduler.agent.replica_files import ReplicaFolder, read_built
-from scheduler.builds.store import AppBuilds
 from scheduler.manifest.manifest import STATIC
+from scheduler.runtimes.private_mount import PrivateMount, noted_mount
 
 if TYPE_CHECKING:
     from scheduler.agent.context import ReplicaContext
     from scheduler.runtimes.messages import ReplicaPlan
 
 INVENTORY = "shipped.json"
+UNCOLLECTED = "uncollected.json"
 
 Inventory = Mapping[str, tuple[int, int]]
 Files = dict[str, os.stat_result]
@@ -48,8 +48,47 @@ async def written_files(plan: ReplicaPlan, around: ReplicaContext, folder: Repli
     """Look at the folder of a replica, which may be running. A container's folder gives nothing."""
     if plan.container is not None or plan.runtime == STATIC or not folder.work.exists():
         return WrittenFiles()
-    inventory = await load_inventory(plan, around, folder)
-    return await trio.to_thread.run_sync(find_written, folder.work, inventory, kept_paths(plan))
+    await ensure_inventory(plan, around, folder)
+    found = await look_at(folder.work, find_written, kept_paths(plan))
+    changes, data = {path for each in found for path in each.changes}, {path for each in found for path in each.data}
+    return WrittenFiles(tuple(sorted(changes)), tuple(sorted(data)))
+
+
+async def look_at[*A, R](work: Path, look: Callable[[Path, Inventory, *A], R], *arguments: *A) -> list[R]:
+    """Call a function with a folder and its inventory, and again with its copy in a store while a run uses that."""
+    from scheduler.volumes.calls import NotMountedError, call
+
+    found = [await call(None, partial(_with_inventory, look, arguments), work)]
+    if (mount := stored_mount(work)) is not None and mount.stored_work is not None:
+        with suppress(NotMountedError, FileNotFoundError):  # the run has just ended
+            found.append(await call(mount, partial(_with_inventory, look, arguments), mount.stored_work))
+    return found
+
+
+def _with_inventory[R](look: Callable[..., R], arguments: tuple[object, ...], work: Path) -> R:
+    return look(work, read_inventory(work.parent), *arguments)
+
+
+def stored_mount(work: Path) -> PrivateMount | None:
+    """Return the mount that has the copy of a folder, if a run uses one."""
+    mount = noted_mount(work)
+    return mount if mount is not None and mount.cover and mount.is_alive() else None
+
+
+def note_uncollected(replica: Path, paths: Collection[str]) -> None:
+    """Note the paths of volumes that lack some of the folder's files there. Those files are then set aside with it."""
+    if paths:
+        (replica / UNCOLLECTED).write_text(json.dumps(sorted(paths)))
+    else:
+        (replica / UNCOLLECTED).unlink(missing_ok=True)
+
+
+def read_uncollected(replica: Path) -> set[str]:
+    try:
+        paths = json.loads((replica / UNCOLLECTED).read_bytes())
+    except FileNotFoundError, ValueError:
+        return set()
+    return {path + suffix for path in paths for suffix in ("", *file_kinds.JOURNALS)}
 
 
 def kept_paths(plan: ReplicaPlan) -> set[str]:
@@ -59,12 +98,19 @@ def kept_paths(plan: ReplicaPlan) -> set[str]:
 
 
 async def load_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> Inventory:
+    import trio
+
     await ensure_inventory(plan, around, folder)
     return await trio.to_thread.run_sync(read_inventory, folder.path)
 
 
 async def ensure_inventory(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder) -> None:
     """Give an inventory to a folder that an earlier version prepared, by comparing it with the release."""
+    import trio
+
+    from scheduler.agent.context import fetch_source
+    from scheduler.builds.store import AppBuilds
+
     if not (folder.path / INVENTORY).exists():
         built = await trio.to_thread.run_sync(read_built, folder.path)
         unpacked = original = folder.path / f"original.{secrets.token_hex(4)}"

@@ -252,9 +252,7 @@ class VolumeSpec:
 
     @property
     def wants_replication(self) -> bool:
-        """Whether it is to be replicated where the mesh allows that. A `writes` volume never is."""
-        if self.is_merged:
-            return False
+        """Whether it is to be replicated where the mesh allows that."""
         return REPLICATE_BY_DEFAULT if self.replicate is None else self.replicate
 
     @property

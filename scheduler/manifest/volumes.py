@@ -94,9 +94,6 @@ def _volume(key: Scalar, node: Node, read_path: Callable[[Node, str], str]) -> V
         failover_s=_interval(section, where, "failover", 0.0, FAILOVER_S_MIN, FAILOVER_S_MAX),
         replicate=_flag(section, where, "replicate"),
     )
-    if volume.replicate and volume.is_merged:
-        what, why = f"{where} cannot be replicated", "the files of a `writes` volume are in the app's own folder"
-        raise mistake(section.node_of("replicate"), what, why=why, hint="use `path` or `file`, or remove `replicate`")
     if volume.failover_s and not volume.snapshot_s:
         what, why = f"{where}.failover needs snapshots", "the app continues from the last one"
         raise mistake(section.node_of("failover"), what, why=why, hint="remove `failover` or `snapshots: off`")

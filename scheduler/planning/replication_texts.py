@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Replication
-from mesh.errors import UsageError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest
 from scheduler.planning import conversion, sharing, standbys
@@ -117,18 +116,6 @@ def _why_no_holder(view: ClusterView, landscape: ClusterAllocation, record: AppV
 
 def _stored_names(record: AppVolumes) -> str:
     return ", ".join(f"{record.app}/{each.name}" for each in record.volumes if each.is_replicated)
-
-
-def check_release(record: AppVolumes, manifest: Manifest) -> None:
-    """Refuse a release that cannot start while its volumes are in a store."""
-    for spec in manifest.volumes:
-        if spec.is_merged and (volume := record.volume(spec.name)) is not None and volume.is_replicated:
-            raise UsageError(
-                f"the volume {record.app}/{spec.name} cannot have `writes`",
-                why="it is replicated, and only a `path` or `file` volume can be",
-                hint="first deploy it as it is with `replicate: false`, and wait until it is a plain folder",
-                code="app.settings",
-            )
 
 
 def release_notices(record: AppVolumes, manifest: Manifest) -> list[str]:

@@ -1,10 +1,10 @@
-# ruff: noqa: PTH100, PTH116, PTH120
+# ruff: noqa: PTH100, PTH115, PTH116, PTH120
 # `pathlib` would double what this program weighs.
 """Enters the namespaces of a process that holds a mount, and then execs a command.
 
-Run as `python -I -S joiner.py PID START_TIME PATH COMMAND…`. The command starts only if that very process still runs
-and has a file system mounted at PATH. It gets a copy of the mount namespace, so a later unmount cannot show it the
-empty folder below.
+Run as `python -I -S joiner.py PID START_TIME PATH COUNT COVER… COMMAND…`. The command starts only if that very process
+still runs and has a file system mounted at PATH. It gets a copy of the mount namespace, so a later unmount cannot show
+it the empty folder below. COVER is COUNT arguments for `cover`.
 """
 
 from __future__ import annotations
@@ -40,9 +40,35 @@ def join(pid: int, start_time: int, path: str) -> None:
         raise FileNotFoundError("it is not mounted")
 
 
-def main(pid: str, start_time: str, path: str, *command: str) -> None:
+def cover(stored: str, work: str, *outside: str) -> None:
+    """Show a folder of the mount at the path of another one, apart from these paths in that."""
+    from scheduler.containers.launcher_calls import MS_BIND, MS_REC, LaunchError, mount
+
+    try:
+        for path in outside:
+            source, target = _open_without_links(work, path), _open_without_links(stored, path)
+            if source is not None and target is not None:  # otherwise a running app has moved it
+                mount(f"/proc/self/fd/{source}", f"/proc/self/fd/{target}", flags=MS_BIND | MS_REC)
+        mount(stored, work, flags=MS_BIND | MS_REC)
+    except LaunchError as error:
+        raise OSError(str(error)) from error
+
+
+def _open_without_links(root: str, path: str) -> int | None:
+    """Open a path in which an app may put a link at any time. The descriptor is closed by the exec."""
+    try:
+        descriptor = os.open(f"{root}/{path}", os.O_PATH)
+    except FileNotFoundError, NotADirectoryError:
+        return None
+    return descriptor if os.readlink(f"/proc/self/fd/{descriptor}") == f"{os.path.realpath(root)}/{path}" else None
+
+
+def main(pid: str, start_time: str, path: str, count: str, *rest: str) -> None:
+    covered, command = rest[: int(count)], rest[int(count) :]
     try:
         join(int(pid), int(start_time), path)
+        if covered:
+            cover(*covered)
     except OSError as error:
         os.write(2, f"freecloud: cannot use the replicated volumes: {error.strerror or error}\n".encode())
         os._exit(NOT_MOUNTED)

@@ -23,15 +23,16 @@ from mesh.names import NodeId
 from scheduler.agent.assignments import Ledger
 from scheduler.agent.context import RunRole
 from scheduler.agent.replica_files import ReplicaFolder, user_of
-from scheduler.agent.written_files import kept_paths
+from scheduler.agent.written_files import kept_paths, note_uncollected
 from scheduler.containers.model import ContainerRun, Mount
 from scheduler.manifest.manifest import FormerVolume, VolumeSpec
 from scheduler.runtimes import procfs
-from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
+from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.runtimes.private_mount import note_mount
 from scheduler.runtimes.process import ProcessRun, read_record
 from scheduler.runtimes.runtime import FILE_BYTES_MAX, Launch, Runtime
 from scheduler.runtimes.sandbox import Sandbox
-from scheduler.volumes import exchange, first_files, links, mount_points, place_checks, run_files
+from scheduler.volumes import exchange, first_files, links, mount_points, place_checks, run_files, stored_runs
 from scheduler.volumes.calls import NotMountedError, call
 from scheduler.volumes.contents import Contents, mounts_of
 from scheduler.volumes.folders import ASK_LEADER, AppFolders, Place, apps_in
@@ -100,7 +101,10 @@ class Attachments:
         """By app and run id. Some may have ended."""
         self.blocked: dict[str, str] = {}
         """Why an app must not run, by app. `apps exec` still may, so that the user can delete files."""
+        self.unlinked_files: dict[str, str] = {}
+        """By app, a file of a replicated volume that its running container has in its layer."""
         self.mounts = Mounts(root)
+        self._ended = stored_runs.EndedFolders(me, ledger, note)
         self._paused_until: dict[str, float] = {}
 
     def folders(self, app: str, *, in_store: bool = False) -> AppFolders:
@@ -183,6 +187,8 @@ class Attachments:
             return None
         if self._is_left_to_replica(request):
             return None
+        if self._new(plan) or any(spec.is_merged or spec.is_file for spec in plan.volumes):
+            await self._collect_ended(app)
         if await self._changes_store_form(request):
             return None
         is_first = self._record(app) is None
@@ -247,9 +253,6 @@ class Attachments:
     def _places(self, plan: ReplicaPlan, record: AppVolumes) -> dict[str, Place]:
         """Return the folders that a run sees, by volume."""
         names = {spec.name for spec in plan.volumes} if plan.container is None else {m.volume for m in mounts_of(plan)}
-        if merged := [spec.name for spec in plan.volumes if spec.is_merged and _is_replicated(record, spec.name)]:
-            why = "a replicated volume cannot be a `writes` volume"
-            raise FailedError(f"cannot attach volume {merged[0]}", why=why, code=BUILD_FAILED)
         return {each.name: self.place(record.app, each) for each in record.volumes if each.name in names}
 
     def _record(self, app: str) -> AppVolumes | None:
@@ -384,28 +387,22 @@ class Attachments:
         return spec.wants_replication and record is not None and record.replication is not None
 
     async def _link(self, request: AttachRequest, record: AppVolumes) -> Callable[[Launch], Launch]:
-        plan, folders, work = request.plan, self.folders(record.app), request.work
-        linked = plan.volumes if plan.container is None else ()
-        places = self._places(plan, record)
-        contents, mount = {name: place.content for name, place in places.items()}, mount_of(places.values())
+        plan, folders, places = request.plan, self.folders(record.app), self._places(request.plan, record)
+        contents = {name: place.content for name, place in places.items()}
+        others = [each for each, _ in await self.live(record.app) if not each.has_lost_mount()]
         run = self._describe(request, places)
-        running = [Path(each.run_folder) for each, _ in await self.live(record.app)]
+        run = stored_runs.sharing(run, others) or run
         run = replace(run, linked=await self._link_files(request, places))
         contents |= await self._file_copies(request, record)
-        if run.merged or run.files:
+        if (run.merged or run.files) and (run.work or not run.in_store):
             await self._collect_live(record.app)
-        for spec in linked:
-            if places[spec.name].mount is None:
-                owner = self._sandbox.owner_of(user_of(plan))
-                await trio.to_thread.run_sync(links.give_volume, contents[spec.name], owner)
-        if linked and work is not None and not any(folder.parent == work.parent for folder in running):
-            await exchange.take_files(work, plan, places)
+        if plan.container is None:
+            run = await self._prepare_folder(request, run, places, [Path(each.run_folder) for each in others])
+        mount = stored_runs.joined_by(run, folders)
 
         def prepare() -> None:
-            if linked and work is not None:
-                mount_points.place_volumes(work, plan, contents, self._sandbox, running)
-                if request.role == "replica":
-                    mount_points.note_mount(work, mount)
+            if run.work and (request.role == "replica" or run.in_store):
+                note_mount(Path(run.work), mount)
             folders.prepare()
             (folders.runs / run.run_id).write_text(json.dumps(run.stored()))
 
@@ -416,6 +413,31 @@ class Attachments:
         return lambda launch: replace(
             add(launch, plan, contents), lock=lock, file_bytes_max=FILE_BYTES_MAX, joins=mount
         )
+
+    async def _prepare_folder(
+        self, request: AttachRequest, run: VolumeRun, places: Mapping[str, Place], running: list[Path]
+    ) -> VolumeRun:
+        """Give the folder of a process its volumes, and a copy in the store if its files must be there."""
+        plan, work = request.plan, request.work
+        for place in (each for each in places.values() if each.mount is None):
+            await trio.to_thread.run_sync(links.give_volume, place.content, self._sandbox.owner_of(user_of(plan)))
+        if work is None or run.in_store:
+            return run
+        is_first = not any(folder.parent == work.parent for folder in running)
+        if is_first:
+            await exchange.take_files(work, plan, places)
+        contents = {name: place.content for name, place in places.items()}
+        await trio.to_thread.run_sync(mount_points.place_volumes, work, plan, contents, self._sandbox, running)
+        if not await stored_runs.needs_folder(plan, places):
+            return run
+        self._ended.expect(plan.volume_app)
+        return await stored_runs.enter(run, self.folders(plan.volume_app))
+
+    async def _collect_ended(self, app: str, ended: VolumeRun | None = None) -> None:
+        """Collect the folders in the app's store that have no run. A store that is not mounted here is left out."""
+        if self.mounts.store(app, self._record(app)) is not None:
+            runs = [run for run in self.runs.get(app, {}).values() if run is not ended]
+            await self._ended.collect(self.folders(app, in_store=True), runs)
 
     def _describe(self, request: AttachRequest, places: Mapping[str, Place]) -> VolumeRun:
         plan, index = request.plan, self._ledger.state.applied
@@ -500,13 +522,31 @@ class Attachments:
             await self._collect_linked(app, run, has_ended=True)
         except FreecloudError as error:  # the files stay in the layer, for its next start or to be set aside
             self._note("volume.failed", f"what {app} wrote beside the files of its image is not kept: {error}")
+        if run.linked:
+            self.unlinked_files.pop(app, None)
+        if run.in_store:
+            await self._leave_store(app, run)
         if not run.work:
             return
-        for path in run.paths:
+        for path in filter(run.is_outside, run.paths):
             try:
                 await exchange.collect(run, self.folders(app), path, has_ended=True)
             except (FailedError, NotMountedError) as error:
                 self._note("volume.failed", f"what {app} wrote to {path} is not kept: {error}")
+        if run.replicated and (paths := await trio.to_thread.run_sync(run_files.uncollected, run)):
+            await trio.to_thread.run_sync(note_uncollected, Path(run.work).parent, paths)
+
+    async def _leave_store(self, app: str, run: VolumeRun) -> None:
+        """Collect a folder in the store at the end of its last run. If that fails, a start or snapshot does."""
+        if any(each is not run and each.in_store == run.in_store for each in self.runs[app].values()):
+            return
+        self._ended.expect(app)
+        try:
+            await self._collect_ended(app, run)
+        except NotMountedError:
+            return
+        except (FailedError, OSError) as error:
+            self._note("volume.failed", f"cannot collect the files of {app} yet: {error}")
 
     async def _collect_live(self, app: str) -> None:
         """Do the same for the running replica, and leave its files as they are. The caller holds the app's lock."""
@@ -520,11 +560,12 @@ class Attachments:
         """Bring an app's `file` and `writes` volumes up to date, as for a snapshot."""
         async with self.locks[app]:
             await self._collect_live(app)
+            await self._collect_ended(app)
 
     async def _refresh(self, app: str, replicas: list[VolumeRun]) -> None:
         for run in replicas:
             with suppress(NotMountedError):  # the replica is about to be stopped
-                await exchange.refresh(run, self.folders(app))
+                await exchange.refresh([run], self.folders(app))
 
     async def has_unlinked_database(self, plan: ReplicaPlan) -> bool:
         """Return whether a replica must start again before another run may open its databases."""
@@ -532,8 +573,8 @@ class Attachments:
         async with self.locks[app]:
             for run, _ in await self.live(app):
                 if run.role == "replica" and run.merged and (run.app or app) == plan.app:
-                    volumes = self.folders(app).path
-                    return bool(await trio.to_thread.run_sync(run_files.unlinked_databases, run, volumes))
+                    with suppress(NotMountedError):  # the replica is about to be stopped
+                        return bool(await exchange.unlinked_databases(run, self.folders(app)))
         return False
 
     async def take_over(self, plan: ReplicaPlan, work: Path) -> None:
@@ -546,6 +587,7 @@ class Attachments:
         async with self.locks[app]:
             await self._ledger.read_barrier(deadline=trio.current_time() + LEDGER_S)
             plan = await self._with_mixed_folders(plan, work.parent)
+            await self._collect_ended(app)
             for name in self._new(plan):
                 await self._create(AttachRequest(plan, "replica", work, work, "", lambda: None), name)
             record = self._record(app)
@@ -609,10 +651,6 @@ def _with_mounts(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]
 def _uninterrupted(*places: Place) -> trio.CancelScope:
     """Return a scope in which work on plain folders is not cancelled. Work in a store may wait for a standby."""
     return trio.CancelScope(shield=mount_of(places) is None)
-
-
-def _is_replicated(record: AppVolumes, name: str) -> bool:
-    return (volume := record.volume(name)) is not None and volume.is_replicated
 
 
 def _changing_form(app: str) -> FailedError:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -44,7 +45,7 @@ async def call[**P, R](mount: PrivateMount | None, function: Callable[P, R], *ar
         return await trio.to_thread.run_sync(work)
     app = Path(mount.path).parent.name
     try:
-        result = await call_in_child(mount.joined(CHILD), work, app)
+        result = await call_in_child(replace(mount, cover=()).joined(CHILD), work, app)
     except (FailedError, OSError) as error:
         if mount.is_alive():
             raise

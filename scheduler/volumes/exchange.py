@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from scheduler.agent.written_files import note_uncollected
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.volumes import first_files, links, place_checks, run_files
 from scheduler.volumes.calls import call
@@ -33,38 +34,32 @@ async def take_files(work: Path, plan: ReplicaPlan, places: Mapping[str, Place])
         if spec.is_file and spec.name not in chosen:  # its child imports a quarter as much, and each start waits for it
             place = places[spec.name]
             await call(place.mount, place_checks.follow_file_name, spec.path, place.content)
+    await trio.to_thread.run_sync(note_uncollected, work.parent, ())
 
 
 async def collect(run: VolumeRun, folders: AppFolders, path: str, *, has_ended: bool) -> None:
     """Put the changes at one of a run's paths that its volume has not seen into that volume."""
-    if run.folder_at(path) not in run.replicated:
+    is_replicated = run.folder_at(path) in run.replicated
+    if not run.is_outside(path) or (is_replicated and await call(None, _is_replaced, run, path)):
+        await call(run.mount(folders), run_files.collect, run, folders.path, path, has_ended=has_ended)
+    elif not is_replicated:
         await call(None, run_files.collect, run, folders.path, path, has_ended=has_ended)
-    elif await call(None, links.is_replaced, Path(run.work), run.spec_at(path)):
-        await _collect_replaced(run, folders, path, has_ended=has_ended)
 
 
-async def refresh(run: VolumeRun, folders: AppFolders) -> None:
-    """Give a running replica the files that another run has put into its `file` and `writes` volumes."""
-    await trio.to_thread.run_sync(run_files.refresh, run, folders.path)
-    await exchange_replicated(run, folders)
+def _is_replaced(run: VolumeRun, path: str) -> bool:
+    return links.is_replaced(Path(run.work), run.spec_at(path))
 
 
-async def exchange_replicated(run: VolumeRun, folders: AppFolders) -> None:
-    """Exchange the files that have replaced the links of a run's replicated `file` volumes with those volumes."""
-    for path in _replicated_files(run):
-        await collect(run, folders, path, has_ended=False)
+async def refresh(runs: list[VolumeRun], folders: AppFolders) -> dict[Path, list[str]]:
+    """Do what `run_files.exchange` does. A store is entered only if there may be something to do."""
+    stored = await trio.to_thread.run_sync(lambda: [run for run in runs if run.in_store or _has_replaced_link(run)])
+    mount = stored[0].mount(folders) if stored else None
+    return await call(mount, run_files.exchange, runs, folders.path, is_mounted=mount is not None)
 
 
-def changed_replacements(run: VolumeRun) -> list[str]:
-    """Return the paths of replicated `file` volumes at which a run has a file that the volume lacks. Blocks."""
-    work = Path(run.work)
-    return [path for path in _replicated_files(run) if links.is_replaced(work, run.spec_at(path), is_news_needed=True)]
+def _has_replaced_link(run: VolumeRun) -> bool:
+    return any(_is_replaced(run, path) for path in run.files if run.work and run.folder_at(path) in run.replicated)
 
 
-def _replicated_files(run: VolumeRun) -> list[str]:
-    return [path for path in run.files if run.work and run.folder_at(path) in run.replicated]
-
-
-async def _collect_replaced(run: VolumeRun, folders: AppFolders, path: str, *, has_ended: bool) -> None:
-    content = folders.mount_point / run.folder_at(path)
-    await call(run.mount(folders), links.collect, Path(run.work), run.spec_at(path), content, has_ended=has_ended)
+async def unlinked_databases(run: VolumeRun, folders: AppFolders) -> list[str]:
+    return await call(run.mount(folders) if run.in_store else None, run_files.unlinked_databases, run, folders.path)

@@ -99,6 +99,23 @@ class MergedVolume:
         self._known_folders = self._stored_folders
         self._write_record()
 
+    def withdraw(self) -> None:
+        """Remove the volume's files from the app's folder. Those that `collect` would store stay."""
+        had_top = app_tree.is_directory(self._work, self._top)
+        for path in self._record.keys() & self._written.keys():
+            if self._is_changed(path, self._written[path]):
+                continue
+            with UnlessGone():
+                remove(self._work, path)
+                app_tree.remove_if_empty(self._work, path.rpartition("/")[0])
+        if had_top:
+            app_tree.make_directory(self._work, self._top)
+        self._record_path.unlink(missing_ok=True)
+
+    def collected(self) -> set[str]:
+        """Return the written files that the volume has, or that are links to it, after `collect`."""
+        return {path for path in self._written if path in self._record or self._is_link_to_volume(path)}
+
     def flush(self) -> None:
         sync_file_system(self._content)
 
@@ -128,7 +145,8 @@ class MergedVolume:
         if path not in self._written or not stat.S_ISLNK(self._written[path].st_mode):
             return False
         with UnlessGone(), app_tree.entry(self._work, path) as place:
-            return place.readlink().is_relative_to(self._content.parent)
+            target = place.readlink()  # it may be from before a conversion, or from a former primary's node
+            return target.is_relative_to(self._content.parent) or self._content.name in target.parts
         return False
 
     def _save_moved_databases(self) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import astuple, replace
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 from mesh.errors import UnavailableError
@@ -22,12 +22,10 @@ from scheduler.agent.replica_files import MOUNTS_RECORD, read_mounts, user_of
 from scheduler.manifest.manifest import VolumeSpec
 from scheduler.runtimes.fixed_paths import FixedPaths
 from scheduler.runtimes.messages import ReplicaPlan
-from scheduler.runtimes.private_mount import PrivateMount
+from scheduler.runtimes.private_mount import noted_mount
 from scheduler.runtimes.runtime import Bind, Launch
 from scheduler.runtimes.sandbox import Sandbox
 from scheduler.volumes.links import checked_path
-
-JOINED_RECORD = "joined.json"
 
 MOUNTS_LEVEL = 31
 """Below this feature level the node may return to the previous release, which starts apps only with its own links."""
@@ -112,28 +110,13 @@ def with_folders(launch: Launch, plan: ReplicaPlan, contents: Mapping[str, Path]
     return _with_binds(launch, specs, mounts)
 
 
-def note_mount(work: Path, mount: PrivateMount | None) -> None:
-    """Record the mount that the replica in `work` joins, for its front end."""
-    record = work.with_name(JOINED_RECORD)
-    if mount is None:
-        record.unlink(missing_ok=True)
-    else:
-        record.touch(mode=0o600)
-        record.write_text(json.dumps(astuple(mount)))
-
-
-def _noted_mount(work: Path) -> PrivateMount | None:
-    record = work.with_name(JOINED_RECORD)
-    return PrivateMount(*json.loads(record.read_bytes())) if record.exists() else None
-
-
 def with_served_folders(launch: Launch, plan: ReplicaPlan) -> Launch:
     """Give the launch of an app's front end the mounted volumes that hold files of its `root`."""
     mounts, root = read_mounts(launch.work), PurePosixPath(plan.root)
     folders = [spec for spec in plan.volumes if spec.path in mounts and not spec.is_file]
     served = [spec for spec in folders if root.is_relative_to(spec.path) or root in PurePosixPath(spec.path).parents]
     readable = (*launch.readable, *(mounts[spec.path] for spec in served))
-    launch = replace(launch, readable=readable, joins=_noted_mount(launch.work))
+    launch = replace(launch, readable=readable, joins=noted_mount(launch.work))
     return _with_binds(launch, served, mounts, writable=False)
 
 

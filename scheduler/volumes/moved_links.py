@@ -24,14 +24,14 @@ def replace_moved_links(work: Path, content: Path, database: str) -> bool:
     is_found = False
     for root in (work, *others):
         for path, status in app_tree.walk(root, ".", file_kinds.is_cache_folder).items():
-            if stat.S_ISLNK(status.st_mode) and _target(root, path) == content / database:
+            if stat.S_ISLNK(status.st_mode) and _target(root, path).endswith(f"/{content.name}/{database}"):
                 is_found = True
                 for suffix in suffixes:
                     share(content, database + suffix, root, path + suffix)
     return is_found
 
 
-def _target(root: Path, path: str) -> Path | None:
+def _target(root: Path, path: str) -> str:
     with app_tree.UnlessGone(), app_tree.entry(root, path) as link:
-        return link.readlink()
-    return None
+        return str(link.readlink())
+    return ""

@@ -8,9 +8,12 @@ from pathlib import Path, PurePosixPath
 from mesh import file_checks
 from mesh.errors import FailedError
 from mesh.loop.linux_calls import sync_file_system
+from scheduler.agent import app_tree
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.file_kinds import JOURNALS, database_of
-from scheduler.volumes.folders import Place, sync_path
+from scheduler.agent.file_kinds import JOURNALS, SQLITE_HEADER, database_of
+from scheduler.volumes.folders import STORED_PREFIX, Place, sync_path
+
+SQLITE_SUFFIXES = (".db", ".db3", ".s3db", ".sqlite", ".sqlite3")
 
 
 def missing_folder(app: str, name: str) -> FailedError:
@@ -46,6 +49,16 @@ def follow_file_name(path: str, content: Path) -> None:
             if old + suffix in names:
                 (content / (old + suffix)).rename(content / (wanted + suffix))
         sync_file_system(content)
+
+
+def holds_sqlite(path: str, content: Path) -> bool:
+    """Return whether the file of a `file` volume is a SQLite database. Until it has content, its name decides."""
+    head = app_tree.read_head(content, PurePosixPath(path).name, len(SQLITE_HEADER))
+    return head == SQLITE_HEADER if head else path.lower().endswith(SQLITE_SUFFIXES)
+
+
+def stored_folders(mount_point: Path) -> list[str]:
+    return [each.name for each in mount_point.iterdir() if each.name.startswith(STORED_PREFIX)]
 
 
 def delete_in_store(place: Place) -> None:

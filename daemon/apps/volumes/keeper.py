@@ -15,7 +15,7 @@ from dataclasses import replace
 import trio
 
 from consensus.ledger.ledger_entries import AmendRelease
-from daemon.apps.volumes.context import LEDGER_S
+from daemon.apps.volumes.context import LEDGER_S, VolumeContext
 from daemon.apps.volumes.home_node import claim_volumes
 from daemon.apps.volumes.process_files import ask_processes_to_follow
 from daemon.base.clock import deadline_in
@@ -26,7 +26,15 @@ from scheduler.agent import replica_files
 from scheduler.agent.replica import Replica
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.runner import Runner
-from scheduler.agent.written_files import kept_paths, load_inventory, shipped_folders, written_below, written_files
+from scheduler.agent.written_files import (
+    ensure_inventory,
+    kept_paths,
+    load_inventory,
+    look_at,
+    shipped_folders,
+    written_below,
+    written_files,
+)
 from scheduler.main_volumes import with_main_volumes
 from scheduler.manifest.found_volumes import volume_obstacle, with_added
 from scheduler.manifest.manifest import Manifest, VolumeSpec, decode_manifest, encode_manifest
@@ -178,10 +186,10 @@ class Keeper:
             return False
         if spec.sources:
             return can_take_over(spec)
-        inventory = await load_inventory(plan, self._runner.context, folder)
+        await ensure_inventory(plan, self._runner.context, folder)
         top = (spec.path.rpartition("/")[0] or ".") if spec.is_file else spec.path
-        written = await trio.to_thread.run_sync(written_below, folder.work, inventory, top, kept_paths(plan))
-        return any(covers(spec, path) for path in written)
+        found = await look_at(folder.work, written_below, top, kept_paths(plan))
+        return any(covers(spec, path) for written in found for path in written)
 
     async def _volumes_for(
         self, data: Sequence[str], plan: ReplicaPlan, folder: ReplicaFolder, present: Sequence[VolumeSpec]
@@ -266,6 +274,20 @@ class Keeper:
         if app not in state.apps:
             raise FailedError(f"app {app} was removed")
         return decode_manifest(state.releases[app, state.apps[app].current].manifest)
+
+
+async def keep_new_data(context: VolumeContext, app: str) -> str:
+    """Add volumes for what an app has written outside its own until a move stopped it, and describe the first one.
+
+    The caller then abandons the move, so that the replica creates them here. The next move takes them along.
+    """
+    keeper = Keeper(context.core, context.runner, lambda: context.attachments)
+    for replica in context.runner.replicas():
+        if replica.plan.volume_app != app or replica.retiring or not replica.plan.volumes:
+            continue
+        if added := await keeper.keep_stopped(replica):
+            return describe(app, added[0])
+    return ""
 
 
 def describe(app: str, spec: VolumeSpec) -> str:

@@ -96,7 +96,19 @@ class LayerKeeper:
             if any(map(is_database, found.linked)):  # a one-off command must open the same file as the replica
                 async with replica.commands.excluded():
                     await replica.restart_in_place()
+            else:
+                await self._replicate_linked(replica, found.linked)
             return []
+
+    async def _replicate_linked(self, replica: Replica, files: Sequence[str]) -> None:
+        """Copy the files that are not links yet into a replicated volume, and have them reported."""
+        attachments, app = self._attachments(), replica.plan.volume_app
+        runs = attachments.runs.get(app, {}).values()
+        if any(run.linked and Path(run.linked).name in run.replicated for run in runs) and files:
+            attachments.unlinked_files[app] = ascii(f"/{files[0][:200]}")[1:-1]
+            await attachments.collect(app)
+        else:
+            attachments.unlinked_files.pop(app, None)
 
     async def _find(self, replica: Replica, ignored: Sequence[str]) -> Finding:
         plan = replica.plan

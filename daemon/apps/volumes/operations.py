@@ -26,7 +26,7 @@ from consensus.ledger.features.volume_records import (
     VolumeOperation,
 )
 from daemon.apps.volumes.context import VolumeContext
-from daemon.apps.volumes.keeper import Keeper, describe
+from daemon.apps.volumes.keeper import keep_new_data
 from daemon.apps.volumes.repositories import FOR_CONTAINERS
 from daemon.apps.volumes.snapshots import Snapshots
 from gossip.record import ReplicaHealth, ReplicaRemark, ReplicaStage
@@ -111,8 +111,8 @@ class Operations:
             return
         if step is Step.STOP_AND_SAVE:
             await self._stop_app()
-            if is_move:
-                await self._refuse_new_data()
+            if is_move and (added := await keep_new_data(self._context, self._app)):
+                raise FailedError(f"during the move, {added}", hint="move the volumes again")
         try:
             await self._snapshots.take(Reason.MOVE if is_move else Reason.RESTORE, (operation.id, operation.phase))
         except (FreecloudError, OSError) as error:
@@ -121,16 +121,6 @@ class Operations:
             # People restore because a folder is damaged. It is set aside instead, so nothing is lost either way.
             place = (self._app, record.repository, record.epoch, Reason.RESTORE)
             await self._context.propose(RecordSnapshot(*place, (), 0, operation.id, operation.phase, str(error)))
-
-    async def _refuse_new_data(self) -> None:
-        """Abandon a move if the app has written data outside its volumes since it began. The next one takes that."""
-        context = self._context
-        keeper = Keeper(context.core, context.runner, lambda: context.attachments)
-        for replica in context.runner.replicas():
-            if replica.plan.volume_app != self._app or replica.retiring or not replica.plan.volumes:
-                continue
-            if added := await keeper.keep_stopped(replica):
-                raise FailedError(f"during the move, {describe(self._app, added[0])}", hint="move the volumes again")
 
     async def _fill(self, record: AppVolumes, operation: VolumeOperation) -> None:
         """Make the new folders equal to their sources.

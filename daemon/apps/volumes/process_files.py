@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from math import inf
 from pathlib import Path
 
@@ -18,13 +17,11 @@ from daemon.secrets.records import change_secret
 from gossip.record import ReplicaRemark
 from mesh.errors import FailedError
 from mesh.faults import Isolation
-from scheduler.agent.file_kinds import JOURNALS
 from scheduler.agent.replica import Replica
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.messages import ReplicaPlan
-from scheduler.volumes import exchange, run_files
+from scheduler.volumes import exchange
 from scheduler.volumes.calls import NotMountedError
-from scheduler.volumes.run_files import VolumeRun
 
 PAUSE_S, PAUSE_S_MAX = 1.0, 30.0
 EXCHANGE_SHARE_MAX = 0.05
@@ -86,10 +83,7 @@ class ProcessFiles:
         async with attachments.locks[main]:
             began = trio.current_time()
             runs = [run for run, _ in await attachments.live(main) if run.role == "replica"]
-            unlinked = await trio.to_thread.run_sync(exchange_files, runs, attachments.folders(main).path)
-            if len(runs) > 1:
-                for run in runs:
-                    await exchange.exchange_replicated(run, attachments.folders(main))
+            unlinked = await exchange.refresh(runs, attachments.folders(main)) if len(runs) > 1 else {}
             self._busy_s += trio.current_time() - began
         return unlinked
 
@@ -114,21 +108,6 @@ async def ask_processes_to_follow(core: NodeCore, main: str) -> None:
     await change_secret(
         core.ledger, core.keys, UNFINISHED_PREFIX + main, unless_present, deadline=deadline_in(LEDGER_S)
     )
-
-
-def exchange_files(runs: Sequence[VolumeRun], volumes: Path) -> dict[Path, list[str]]:
-    """Give running replicas each other's files. Return the databases that are left out, by run folder. It blocks.
-
-    A database that a replica has created has its journal in that replica's folder, so no other one may open it yet.
-    """
-    if len(runs) < 2:
-        return {}
-    unlinked = {Path(run.run_folder): run_files.unlinked_databases(run, volumes) for run in runs}
-    databases = [path for paths in unlinked.values() for path in paths]
-    left_out = [path + suffix for path in databases for suffix in ("", *JOURNALS)]
-    for run in sorted(runs, key=lambda each: each.app):  # the main app comes first
-        run_files.refresh(replace(run, excluded=[*run.excluded, *left_out]), volumes)
-    return unlinked
 
 
 def _layout(plan: ReplicaPlan) -> set[tuple[str, str, str]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from math import inf
 from pathlib import Path
 
@@ -17,9 +18,8 @@ from mesh.loop.sleep import sleep_on_grid
 from mesh.sizes import manifest_size
 from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX
 from scheduler.agent.replica_files import read_mounts
-from scheduler.volumes import exchange
+from scheduler.volumes import run_files
 from scheduler.volumes.calls import NotMountedError, call
-from scheduler.volumes.links import is_replaced
 from scheduler.volumes.place_checks import missing_folder
 from scheduler.volumes.run_files import VolumeRun
 from scheduler.volumes.steps import UNNAMED
@@ -58,23 +58,29 @@ class Usage:
                     began, self._free_bytes, epoch = trio.current_time(), self._free(), record.epoch
                     self._used, self._problems = await self._measure(record, runs)
                     self._walked_at, self._walk_s = began, trio.current_time() - began
-                await self._replicate_replaced_files()
+                await self._replicate_outside_files()
                 self._block_if_full()
                 await self._report(record)
             await sleep_on_grid()
 
-    async def _replicate_replaced_files(self) -> None:
-        """Copy a file that the app has renamed over the link of a replicated `file` volume into the store."""
+    async def _replicate_outside_files(self) -> None:
+        """Copy the files of replicated volumes that a replica has outside the store into that."""
         attachments, self._unreplicated = self._context.attachments, []
-        for run in [each for each in attachments.runs.get(self._app, {}).values() if each.replicated and each.files]:
+        for run in [each for each in attachments.runs.get(self._app, {}).values() if each.role == "replica"]:
+            if run.linked and (path := attachments.unlinked_files.get(self._app)):
+                self._unreplicated.append(
+                    f"{path} is in the container's layer until it restarts, so a failover can lose its last changes"
+                    " (use a volume for its folder instead)"
+                )
+            if not run.replicated or not (run.files or run.uncovered):
+                continue
             try:
-                changed = await trio.to_thread.run_sync(exchange.changed_replacements, run)
-                if changed and run.role == "replica":
+                if await trio.to_thread.run_sync(partial(run_files.uncollected, run, is_news_needed=True)):
                     await attachments.collect(self._app)
             except NotMountedError:
                 continue  # the run is about to be stopped
             except (FreecloudError, OSError) as error:
-                self._unreplicated.append(f"cannot replicate a file that the app has replaced: {error}")
+                self._unreplicated.append(f"cannot replicate a file that the app has outside the store: {error}")
 
     def _free(self) -> int:
         return self._context.core.headroom.data_use().free_bytes
@@ -103,15 +109,11 @@ class Usage:
 
     def _replaced_links(self, runs: list[VolumeRun]) -> list[str]:
         problems = []
+        for run in (each for each in runs if each.role == "replica"):
+            with suppress(OSError):  # the replica has ended
+                problems += [_outside_store(run, path) for path in run_files.uncollected(run)]
         for run, path in ((each, path) for each in runs if each.role == "replica" for path in each.paths):
             with suppress(OSError):  # the replica has ended
-                if path in run.files and run.folder_at(path) in run.replicated:
-                    if is_replaced(Path(run.work), run.spec_at(path)):
-                        problems.append(
-                            f"the app replaced the link {path}, so a failover can lose the last seconds of its writes"
-                            " (use a `path` volume for its folder instead)"
-                        )
-                    continue
                 if path in run.files or path in run.merged or path in read_mounts(Path(run.work)):
                     continue
                 if not (link := Path(run.work, path)).is_symlink() and link.exists():
@@ -150,3 +152,11 @@ class Usage:
             return False
         size_bytes = self._context.specs(self._app).get(name, UNNAMED).size_bytes
         return abs(used - reported) > CHANGE_SHARE * reported or (used > size_bytes) != (reported > size_bytes)
+
+
+def _outside_store(run: VolumeRun, path: str) -> str:
+    effect = "so a failover can lose the last seconds of its writes"
+    if path in run.files:
+        return f"the app replaced the link {path}, {effect} (use a `path` volume for its folder instead)"
+    large = ", ".join(run.uncovered[:3])
+    return f"the app writes in a large part of its release ({large}), {effect} until it restarts"

@@ -47,10 +47,6 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
         check_sharing(current_view(services), draft.manifest)
     if draft.manifest.volumes:
         mounts.check_trusted_node(current_view(services), draft.manifest)
-    if (record := _replicated_volumes(services, draft)) is not None:
-        from scheduler.planning.replication_texts import check_release
-
-        check_release(record, draft.manifest)
     if draft.manifest.is_direct:
         from daemon.sql.direct_access import check_deploy
 

@@ -64,6 +64,7 @@ async def list_written(
     if not folder.work.exists() or (plan is not None and plan.runtime == STATIC):
         return (), ()
     excluded = set[str]() if plan is None else written_files.kept_paths(plan)
+    excluded -= await trio.to_thread.run_sync(written_files.read_uncollected, folder.path)
     if "." in excluded:
         return (), ()
     inventory = await _inventory(plan, around, folder)

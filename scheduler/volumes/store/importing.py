@@ -8,7 +8,7 @@ import shutil
 import stat
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +20,7 @@ from scheduler.volumes.store.changes import OWNER_MAX, ROOT, TIME_MAX, TIME_MIN,
 from scheduler.volumes.store.checksums import CHUNK_BYTES
 from scheduler.volumes.store.content import Content
 from scheduler.volumes.store.data_files import DataFiles, chunks_with_data, path_of, sync_path
+from scheduler.volumes.store.early_checksums import EarlyChecksums
 from scheduler.volumes.store.failures import failure
 from scheduler.volumes.store.frames import START
 from scheduler.volumes.store.inspection import inspect
@@ -65,6 +66,8 @@ def link_into_store(
     first_group: int,
     *,
     ring_bytes: int = RING_BYTES,
+    early: Path | None = None,
+    unshare: Callable[[], None] | None = None,
 ) -> None:
     """Build a store, compare it with its source, and flush it. It replaces an earlier attempt.
 
@@ -74,6 +77,9 @@ def link_into_store(
     Args:
         entries: The names in the store's root, and the folders or files that they stand for.
         first_id, count, first_group: The owners that become 0 to `count - 1`. All others become 0.
+        early: The file of `early_checksums.write`.
+        unshare: Removes names outside the source, whose files would otherwise be copied. It is called late, because
+            that changes their ctimes.
 
     Raises:
         ConflictError: A store that has been used is at this path.
@@ -85,8 +91,12 @@ def link_into_store(
         sources = {os.fsencode(name): Source.at(each) for name, each in entries.items()}
         _remove_attempt(path, group)
         sources = {name: Source.at(source.path) for name, source in sources.items()}  # with fewer links now
-        with closing(begin_creation(path)) as meta, closing(DataFiles(path / DATA)) as files:
-            _Builder(Content(files, meta), ids).add_root(sources)
+        with (
+            closing(begin_creation(path)) as meta,
+            closing(DataFiles(path / DATA)) as files,
+            closing(EarlyChecksums(early)) as known,
+        ):
+            _Builder(Content(files, meta), ids, known).add_root(sources, unshare)
             meta.commit(START)
         with closing(Meta(path / META)) as meta:
             for name, source in sources.items():
@@ -132,15 +142,18 @@ def _inode_of(source: Source, ids: _Ids, number: int, links: int, parent: int) -
 
 
 class _Builder:
-    def __init__(self, content: Content, ids: _Ids) -> None:
+    def __init__(self, content: Content, ids: _Ids, early: EarlyChecksums) -> None:
         self._content = content
+        self._early = early
         self._meta = content.meta
         self._ids = ids
 
-    def add_root(self, sources: Mapping[bytes, Source]) -> None:
+    def add_root(self, sources: Mapping[bytes, Source], unshare: Callable[[], None] | None) -> None:
         self._meta.query(_LINKED)
         for name, source in sources.items():
             self._add(source, ROOT, name)
+        if unshare is not None:
+            unshare()
         self._copy_shared_files()
         self._meta.query("DROP TABLE linked")
         links = 2 + sum(stat.S_ISDIR(source.facts.st_mode) for source in sources.values())
@@ -176,10 +189,19 @@ class _Builder:
     def _add_content(self, source: Source, number: int) -> None:
         with source.opened() as descriptor:
             is_linked = self._link(source, Path(path_of(self._content.files.folder, number)))
+            if is_linked and self._add_early_checksums(source, number):
+                return
             for chunk, data in _chunks(descriptor):
                 self._meta.put(tables.CHUNKS, (number, chunk, checksums.of_chunk(data), 0))
                 if not is_linked:
                     self._content.replace_chunk(number, chunk, data)
+
+    def _add_early_checksums(self, source: Source, number: int) -> bool:
+        has_any = False
+        for chunk, known in self._early.of(source.facts):
+            self._meta.put(tables.CHUNKS, (number, chunk, known, 0))
+            has_any = True
+        return has_any
 
     def _link(self, source: Source, data_file: Path) -> bool:
         data_file.parent.mkdir(0o700, exist_ok=True)
@@ -200,7 +222,9 @@ class _Builder:
         number = 0
         while rows := self._meta.query(statement, (number,)):
             ((number,),) = rows
-            if os.path.lexists(data_file := path_of(files.folder, number)):
+            inode, data_file = self._meta.inode(number), path_of(files.folder, number)
+            assert inode is not None
+            if os.path.lexists(data_file) and os.lstat(data_file).st_nlink > inode.links + 1:
                 with Source.at(data_file).opened() as descriptor:
                     files.remove(number)
                     for chunk, data in _chunks(descriptor):

@@ -9,7 +9,6 @@ import pytest
 from consensus.ledger.features.volume_records import AbortOperation, AddVolume, BeginOperation, OperationKind
 from consensus.ledger.ledger_entries import RemoveApp
 from gossip.members import MemberState
-from mesh.errors import UsageError
 from mesh.levels import GATE
 from scheduler.planning import conversion, replication_texts, standbys
 from tests.unit.scheduler.replicated import ONE, THREE, TWO, Mesh, manifest
@@ -172,15 +171,13 @@ def test_failover_promotes_a_standby_and_recovers_only_the_plain_volume():
     assert not standbys.may_fail_over(mesh.view(), mesh.notes)
 
 
-def test_a_volume_without_the_key_stays_replicated_and_cannot_become_writes():
+def test_a_volume_without_the_key_stays_replicated():
     mesh = Mesh().replicate(TWO)
     (notice,) = replication_texts.release_notices(mesh.notes, manifest("{data: data}"))
     assert "stays replicated" in notice
     mesh.deploy(manifest("{data: data}"))
     mesh.settle()
     assert mesh.notes.operation is None
-    with pytest.raises(UsageError, match="cannot have `writes`"):
-        replication_texts.check_release(mesh.notes, manifest("{data: {writes: data}}"))
 
 
 def test_a_nearly_full_node_keeps_its_plain_folders():

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from daemon.apps.volumes.process_files import exchange_files
 from mesh.errors import UsageError
 from scheduler.agent.written_files import write_inventory
 from scheduler.manifest.found_volumes import inherit_volumes, with_added
@@ -20,7 +19,7 @@ from scheduler.volumes import first_files, links
 from scheduler.volumes.choice import can_take_over, volumes_for
 from scheduler.volumes.merged import MergedVolume
 from scheduler.volumes.place_checks import follow_file_name
-from scheduler.volumes.run_files import VolumeRun
+from scheduler.volumes.run_files import VolumeRun, exchange
 
 RELEASE = {"app.py": "code", "static/site.css": "style", "posts.json": "[]"}
 
@@ -148,12 +147,12 @@ def test_running_replicas_exchange_files_but_no_database_whose_journal_is_elsewh
     write(worker, {"report.txt": "worker"})
     crashed_database(server / "app.db")
     for _ in range(2):
-        assert exchange_files(runs, content.parent) == {Path("shop-worker"): [], Path(): ["app.db"]}
+        assert exchange(runs, content.parent, is_mounted=False) == {Path("shop-worker"): [], Path(): ["app.db"]}
     assert texts(worker) == RELEASE | {"upload.txt": "server", "report.txt": "worker"}
     assert (server / "report.txt").read_text() == "worker"
     start(server, content)
     (server / "upload.txt").unlink()
-    exchange_files(runs, content.parent)
+    exchange(runs, content.parent, is_mounted=False)
     assert rows(worker / "app.db") == [(1,)] and not (worker / "upload.txt").exists()
 
 

@@ -39,7 +39,6 @@ def test_replicate_is_unset_true_or_false_in_every_form(stated, value):
 @pytest.mark.parametrize(
     ("lines", "problem"),
     [
-        ("volumes: {a: {writes: ., replicate: true}}", "cannot be replicated"),
         ("volumes: {a: {path: a, replicate: 3}}", "true or false"),
         ("volumes: [data]", "must be a mapping"),
         ("volumes: {Data: data}", "invalid volume name"),

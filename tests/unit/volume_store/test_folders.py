@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from mesh.errors import ConflictError, MissingError, RefusedError
-from scheduler.volumes.store import extraction, importing, source_tree
+from scheduler.volumes.store import early_checksums, extraction, importing, source_tree
 from scheduler.volumes.store.changes import ROOT, Inode, SetName, Write
 from scheduler.volumes.store.data_files import path_of
 from scheduler.volumes.store.extraction import extract, write_tar
@@ -296,3 +296,27 @@ def test_the_programs_link_and_extract_without_a_node(tmp_path: Path, source: Pa
     failed = subprocess.run([*command, tmp_path / "other"], capture_output=True, text=True, check=False)
     assert failed.returncode == 1
     assert "'data.1/sparse': 4 KiB do not match" in failed.stderr
+
+
+def test_a_conversion_reads_only_the_files_that_changed_after_their_early_checksums(tmp_path, monkeypatch):
+    (source := tmp_path / "source").mkdir()
+    for name in ("same", "changed", "shared"):
+        (source / name).write_bytes(os.urandom(100_000))
+    (outside := tmp_path / "outside").hardlink_to(source / "shared")
+    monkeypatch.setattr(early_checksums, "RECENT_NS", 0)
+    monkeypatch.setattr(early_checksums, "tracks_mmap", lambda folder: True)
+    monkeypatch.setattr(early_checksums, "sync_file_system", lambda folder: None)
+    early_checksums.write(early := tmp_path / "early", [source])
+    before = (source / "changed").stat()
+    while (source / "changed").stat().st_ctime_ns == before.st_ctime_ns:
+        (source / "changed").write_bytes(os.urandom(100_000))
+        os.utime(source / "changed", ns=(before.st_atime_ns, before.st_mtime_ns))
+    read, chunks = [], importing._chunks
+    monkeypatch.setattr(importing, "_chunks", lambda fd: read.append(os.fstat(fd).st_ino) or chunks(fd))
+    ids = (os.getuid(), 1, os.getgid())
+    importing.link_into_store(
+        tmp_path / "store", GROUP, {"data.1": source}, *ids, ring_bytes=RING_BYTES, early=early, unshare=outside.unlink
+    )
+    assert read == [before.st_ino]
+    with closing(Store.open(tmp_path / "store", GROUP)) as store:
+        assert not scrubbed(store)

@@ -23,9 +23,10 @@ from consensus.ledger.features.volume_records import (
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import FailedError
-from scheduler.volumes import place_checks
+from scheduler.volumes import place_checks, run_files
 from scheduler.volumes.calls import CHILD, call_in_child
 from scheduler.volumes.folders import Place, pending_name
+from scheduler.volumes.store import early_checksums
 from scheduler.volumes.store.importing import link_into_store
 
 LINKED_NOTE = ".linked"
@@ -49,6 +50,7 @@ class Conversion:
         self._snapshots = snapshots
         self._stop_app = stop_app
         self._folders = context.attachments.folders(record.app)
+        self._early = self._folders.stores / f"{self._operation.id}.checksums"  # the node deletes it with the store
         names = self._operation.names
         self._places = [Place(self._folders, each.name, each.folder) for each in record.volumes if each.name in names]
 
@@ -57,7 +59,7 @@ class Conversion:
         app, operation = self._record.app, self._operation
         has_owners = await self._check_folders()
         if operation.phase is Phase.SAVING:
-            verify = partial(self._read_repository, has_owners=has_owners)
+            verify = partial(self._read_beforehand, has_owners=has_owners)
             await self._snapshots.take(Reason.SCHEDULE, (operation.id, operation.phase), verify)
         elif operation.phase is Phase.STOPPING:
             await self._stop_and_save()
@@ -87,10 +89,16 @@ class Conversion:
         await self._stop_app()
         await self._snapshots.take(Reason.DEPLOY, (operation.id, operation.phase), verify)
 
-    async def _read_repository(self, *, has_owners: bool) -> None:
+    async def _read_beforehand(self, *, has_owners: bool) -> None:
+        """Read the repository back, and the folders for their checksums, while the app runs."""
         job = await self._context.contents.job(self._folders, has_owners=has_owners)
         async with self._context.repositories.serve(self._record.repository) as repository:
             await self._context.tools.check(job, repository)
+        command, _ = await self._context.contents.mount_settings(self._folders, CHILD, has_owners=has_owners)
+        contents = await trio.to_thread.run_sync(self._contents)
+        await call_in_child(
+            command, partial(early_checksums.write, self._early, [*contents.values()]), self._record.app
+        )
 
     async def _link(self, *, has_owners: bool) -> None:
         """Build the store, unless it is complete: a commit whose outcome was unknown may have started its primary."""
@@ -101,9 +109,19 @@ class Conversion:
             command, ids = await self._context.contents.mount_settings(folders, CHILD, has_owners=has_owners)
             entries = await trio.to_thread.run_sync(self._entries)
             owners = (ids.first_id, ids.id_count, ids.first_group)
-            link = partial(link_into_store, folders.stores / member, member, entries, *owners)
-            await call_in_child(command, link, folders.app)
+            link = partial(link_into_store, folders.stores / member, member, entries, *owners, early=self._early)
+            await call_in_child(command, partial(link, unshare=await self._unsharing()), folders.app)
+            await trio.Path(self._early).unlink(missing_ok=True)
             await trio.to_thread.run_sync(folders.write_note, LINKED_NOTE, member)
+
+    async def _unsharing(self) -> Callable[[], None] | None:
+        """Return a function that removes the second names that `writes` volumes have in the replicas' folders."""
+        replicas = (each for each in self._context.runner.replicas() if each.plan.volume_app == self._record.app)
+        folders = [(each.folder.work, each.plan) for each in replicas if each.plan.container is None]
+        return partial(run_files.withdraw, folders, await trio.to_thread.run_sync(self._contents)) if folders else None
+
+    def _contents(self) -> dict[str, Path]:
+        return {place.name: place.content for place in self._places}
 
     def _entries(self) -> dict[str, Path]:
         """Return the source of each entry in the store's root. Blocks."""

@@ -13,6 +13,7 @@ import trio
 from consensus.ledger.features.replica_sets import LogEnd
 from consensus.ledger.features.volume_records import ConfirmBarrier, Replication
 from daemon.apps.volumes.context import VolumeContext
+from daemon.apps.volumes.keeper import keep_new_data
 from daemon.apps.volumes.messages import Follow
 from daemon.apps.volumes.replication import runs, streams
 from daemon.apps.volumes.replication.running import RunningMember
@@ -198,7 +199,17 @@ class RunningPrimary(RunningMember):
                 self._context.attachments.mounts.clear(self._app)
             if await runs.have_ended(self._context, self._app) and self._must_stop():
                 break
+        is_abandoned = not self._needs_other_owners() and await self._has_new_data()
         await self.stop()
+        if is_abandoned:
+            self.end = UNKNOWN_END  # so the planner gives up the hand-over
+
+    async def _has_new_data(self) -> bool:
+        try:
+            return bool(await keep_new_data(self._context, self._app))
+        except (FreecloudError, OSError) as error:  # the files are set aside with the replica's folder
+            self._context.core.events.add("volume.failed", f"cannot keep the new files of {self._app}: {error}")
+            return False
 
     async def stop(self) -> None:
         """Commit the last changes, and end the process."""

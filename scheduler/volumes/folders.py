@@ -16,6 +16,7 @@ volumes/APP/
         NAME.ID/            a volume's content
         .NAME.ID.pending    as above, and the same after a failover
         .work.ID/           the folder of a run; see `scheduler.volumes.stored_folder`
+        .spent.ID/          the same after it was collected, until it is deleted
 
 Paths in `replicated/` must be used only through `scheduler.volumes.calls`, or by a launch that joins the mount.
 """
@@ -34,7 +35,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.runtimes.private_mount import PrivateMount
 
 MOUNT_POINT = "replicated"
-STORED_PREFIX = ".work."
+STORED_PREFIX, SPENT_PREFIX = ".work.", ".spent."
 
 ASK_LEADER = 1 << 62
 """A fence that no copy of the cluster state reaches, so that only a linearizable read passes it."""

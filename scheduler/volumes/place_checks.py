@@ -11,7 +11,7 @@ from mesh.loop.linux_calls import sync_file_system
 from scheduler.agent import app_tree
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.file_kinds import JOURNALS, SQLITE_HEADER, database_of
-from scheduler.volumes.folders import STORED_PREFIX, Place, sync_path
+from scheduler.volumes.folders import SPENT_PREFIX, STORED_PREFIX, Place, sync_path
 
 SQLITE_SUFFIXES = (".db", ".db3", ".s3db", ".sqlite", ".sqlite3")
 
@@ -58,7 +58,12 @@ def holds_sqlite(path: str, content: Path) -> bool:
 
 
 def stored_folders(mount_point: Path) -> list[str]:
-    return [each.name for each in mount_point.iterdir() if each.name.startswith(STORED_PREFIX)]
+    return [each.name for each in mount_point.iterdir() if each.name.startswith((STORED_PREFIX, SPENT_PREFIX))]
+
+
+def delete_spent(mount_point: Path) -> None:
+    for folder in list(mount_point.glob(f"{SPENT_PREFIX}*")):
+        remove_tree(folder)
 
 
 def delete_in_store(place: Place) -> None:

@@ -6,7 +6,7 @@ after a failover the next primary collects them.
 
 replicated/.work.ID/
     work/           the copy, apart from what stays outside: caches, large parts of the release and plain volumes
-    run.json        the `VolumeRun` that made it; without this, the copy is unfinished or has been collected
+    run.json        the `VolumeRun` that made it; without this, the copy is unfinished
     shipped.json, mounts.json, merged-NAME.json, collected-NAME, earlier.json    as beside the run's own folder
 """
 
@@ -31,7 +31,7 @@ from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.private_mount import note_mount, noted_mount
 from scheduler.volumes import run_files
 from scheduler.volumes.file_copies import remove_all, share
-from scheduler.volumes.folders import MOUNT_POINT, STORED_PREFIX, sync_path
+from scheduler.volumes.folders import MOUNT_POINT, SPENT_PREFIX, STORED_PREFIX, sync_path
 from scheduler.volumes.run_files import VolumeRun
 
 RECORD = "run.json"
@@ -152,24 +152,35 @@ def _copy_file(source: Path, target: Path, status: os.stat_result) -> None:
 
 
 def leave(volumes: Path, names: Collection[str]) -> list[str]:
-    """Collect and delete the folders of runs that have ended. Return the ids of the `UNKEPT` folders. It can repeat."""
+    """Collect the folders of runs that have ended, and return the ids of the `UNKEPT` folders. It can be repeated.
+
+    They are only renamed, because the next start would have to wait for their deletion.
+    """
     root, unkept = volumes / MOUNT_POINT, []
     for name in sorted(names):
         folder, id_ = root / name, name.removeprefix(STORED_PREFIX)
+        own = None
         if (folder / RECORD).exists():
             run = VolumeRun(**json.loads((folder / RECORD).read_bytes()))
-            rest = _collect(run, volumes, folder)
-            is_own = (noted := noted_mount(Path(run.work))) is not None and noted.stored_work == folder / "work"
-            if is_own:
+            rest, own = _collect(run, volumes, folder), _own_folder(run, folder)
+            if own is not None:
                 _copy_back(run, volumes, folder / "work", rest)
             elif _set_aside(folder / "work", rest, root / f"{UNKEPT}.{id_}"):
                 unkept.append(id_)
-            (folder / RECORD).unlink()
-            if is_own:
-                note_mount(Path(run.work), None)
-        remove_tree(folder)
+        folder.rename(root / f"{SPENT_PREFIX}{id_}")
+        if own is not None:
+            note_mount(own, None)
     sync_path(root)
     return unkept
+
+
+def _own_folder(run: VolumeRun, folder: Path) -> Path | None:
+    """Return the folder of which this is a copy, if this node has it."""
+    try:
+        noted = noted_mount(Path(run.work))
+    except PermissionError, NotADirectoryError:  # that path is another machine's
+        return None
+    return Path(run.work) if noted is not None and noted.stored_work == folder / "work" else None
 
 
 def _collect(run: VolumeRun, volumes: Path, folder: Path) -> Files:

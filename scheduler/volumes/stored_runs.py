@@ -80,6 +80,7 @@ class EndedFolders:
     def __init__(self, me: NodeId, ledger: Ledger, note: Callable[[str, str], None]) -> None:
         self._me, self._ledger, self._note = me, ledger, note
         self._clean: dict[str, PrivateMount] = {}  # by app, a mount that is known to have none
+        self._with_spent: set[str] = set()
 
     def expect(self, app: str) -> None:
         """Note that a folder may be left without a run."""
@@ -92,12 +93,21 @@ class EndedFolders:
         if self._clean.get(app) == mount:
             return
         used = {run.in_store for run in runs if not run.has_lost_mount()}
-        if ended := set(await call(mount, place_checks.stored_folders, folders.mount_point)) - used:
+        unused = set(await call(mount, place_checks.stored_folders, folders.mount_point)) - used
+        if ended := [name for name in unused if name.startswith(STORED_PREFIX)]:
             from scheduler.volumes import stored_folder
 
             for id_ in await call(mount, stored_folder.leave, folders.path, ended):
                 await self._report(app, stored_folder.UNKEPT, id_)
         self._clean[app] = mount
+        if unused:
+            self._with_spent.add(app)
+
+    async def delete_collected(self, app: str, mount: PrivateMount) -> None:
+        """Delete the folders that have been collected. This needs no lock."""
+        if app in self._with_spent:
+            self._with_spent.remove(app)
+            await call(mount, place_checks.delete_spent, Path(mount.path))
 
     async def _report(self, app: str, name: str, id_: str) -> None:
         expires_ms = int(1000 * (time.time() + KEEP_S))

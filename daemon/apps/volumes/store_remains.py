@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -35,12 +36,13 @@ class StoreRemains:
         self._in_stores, served = now, {app for app, _, _ in now}
         self._checked = {app: mount for app, mount in self._checked.items() if app in served}
         for app in sorted(served):
-            if (mount := context.attachments.mounts.get(app)) is not None and mount != self._checked.get(app):
-                try:
+            if (mount := context.attachments.mounts.get(app)) is None:
+                continue
+            with suppress(NotMountedError):  # the next mount is checked
+                if mount != self._checked.get(app):
                     await self._report_unknown(app)
-                except NotMountedError:
-                    continue  # the next mount is checked
-                self._checked[app] = mount
+                    self._checked[app] = mount
+                await context.attachments.ended_folders.delete_collected(app, mount)
 
     def _known(self, *, in_store: bool) -> set[Folder]:
         return self._context.core.ledger.state.volumes.folders_on(self._context.me, in_store=in_store)

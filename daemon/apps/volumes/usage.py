@@ -28,6 +28,9 @@ MEASURE_EVERY_S = 5.0
 STEADY_SHARE_MAX = 0.001
 """Of one core."""
 
+LOOK_SHARE_MAX, LOOK_EVERY_S_MAX = 0.02, 60.0
+"""The limits of the look for files that are outside the store, as a share of one core and as an interval."""
+
 CHANGE_SHARE = 0.05
 """A smaller change of a volume's size is not worth a Raft entry."""
 
@@ -42,6 +45,7 @@ class Usage:
         self._used: dict[str, int] = {}
         self._problems: list[str] = []
         self._unreplicated: list[str] = []
+        self._looks_at = -inf
         self._walked_at, self._walk_s, self._free_bytes = -inf, 0.0, 0
 
     async def run(self) -> None:
@@ -58,7 +62,9 @@ class Usage:
                     began, self._free_bytes, epoch = trio.current_time(), self._free(), record.epoch
                     self._used, self._problems = await self._measure(record, runs)
                     self._walked_at, self._walk_s = began, trio.current_time() - began
-                await self._replicate_outside_files()
+                if (began := trio.current_time()) >= self._looks_at:
+                    await self._replicate_outside_files()
+                    self._looks_at = began + min((trio.current_time() - began) / LOOK_SHARE_MAX, LOOK_EVERY_S_MAX)
                 self._block_if_full()
                 await self._report(record)
             await sleep_on_grid()
@@ -155,7 +161,7 @@ class Usage:
 
 
 def _outside_store(run: VolumeRun, path: str) -> str:
-    effect = "so a failover can lose the last seconds of its writes"
+    effect = "so a failover can lose its last writes"
     if path in run.files:
         return f"the app replaced the link {path}, {effect} (use a `path` volume for its folder instead)"
     large = ", ".join(run.uncovered[:3])

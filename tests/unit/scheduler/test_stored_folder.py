@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from scheduler.runtimes.private_mount import PrivateMount, note_mount
-from scheduler.volumes import file_copies, merged, run_files, stored_folder
-from scheduler.volumes.place_checks import holds_sqlite, stored_folders
+from scheduler.volumes import merged, run_files, stored_folder
+from scheduler.volumes.place_checks import delete_spent, holds_sqlite, stored_folders
 from scheduler.volumes.run_files import VolumeRun
 from tests.unit.scheduler.test_volume_files import RELEASE, crashed_database, replica, rows, texts, write
 
@@ -34,7 +34,9 @@ class Node:
         return copy
 
     def end(self):
-        return stored_folder.leave(self.volumes, stored_folders(self.store))
+        unkept = stored_folder.leave(self.volumes, stored_folders(self.store))
+        delete_spent(self.store)
+        return unkept
 
     def fail_over(self, other):
         other.volumes.mkdir()
@@ -84,10 +86,11 @@ def test_files_outside_the_volumes_return_to_the_runs_folder_or_are_set_aside(tm
 
 def test_a_collection_that_was_cut_short_deletes_nothing(tmp_path, monkeypatch):
     node = Node(tmp_path)
-    write(copy := node.start(), {"a.txt": "a", "b.txt": "b"})
+    write(node.start(), {"a.txt": "a", "b.txt": "b"})
     with monkeypatch.context() as patched:
-        patched.setattr(stored_folder, "remove_tree", lambda folder: file_copies.remove(copy, "a.txt"))
-        node.end()
+        patched.setattr(merged.MergedVolume, "_write_record", lambda volume: os.close(-1))
+        with pytest.raises(OSError, match="Bad file"):
+            node.end()
     node.end()
     assert texts(node.content) == {"a.txt": "a", "b.txt": "b"} and not stored_folders(node.store)
 

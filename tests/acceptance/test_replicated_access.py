@@ -238,9 +238,7 @@ def test_a_further_volume_is_created_in_the_store_and_keeps_a_replaced_file(node
     volumes = "volumes: {data: {path: data, replicate: true}, settings: {file: settings.txt, replicate: true}}\n"
     nodes.deploy("web", SERVER + volumes, {"settings.txt": "shipped\n"})
     assert nodes.shell("web", IS_REPLICATED.format("settings.txt") + "; cat settings.txt") == "shipped\n"
-    nodes.shell("web", "echo replaced > new; mv new settings.txt")
-    stored = 'grep -qx replaced "$FREECLOUD_VOLUME_SETTINGS/settings.txt"'
-    nodes.shell("web", stored)
+    nodes.shell("web", f"echo replaced > new.tmp; mv new.tmp settings.txt; {IS_REPLICATED.format('settings.txt')}")
     nodes.hand_over("web")
     assert nodes.page("web", "/settings.txt") == "replaced\n"
 
@@ -248,9 +246,11 @@ def test_a_further_volume_is_created_in_the_store_and_keeps_a_replaced_file(node
 def test_an_app_has_a_share_beside_its_replicated_volume(nodes):
     media = nodes.write("media", {"song": "la"})
     nodes.run("shares", "add", media)
-    nodes.deploy("web", SERVER + REPLICATED + f"folders: {{media: {media}}}\n")
-    nodes.shell("web", "cp media/song data/")
-    assert nodes.page("web", "/data/song") == "la"
+    volumes = "volumes: {data: {path: data, replicate: true}, files: {writes: ., replicate: true}}\n"
+    nodes.deploy("web", SERVER + volumes + f"folders: {{media: {media}}}\n")
+    nodes.shell("web", f"cp media/song data/; cp media/song .; {IS_REPLICATED.format('song')}")
+    nodes.run("apps", "restart", "web")
+    assert nodes.page("web", "/data/song") == nodes.page("web", "/song") == "la"
 
 
 def test_containers_keep_their_owners_in_the_store(nodes):

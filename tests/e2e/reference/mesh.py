@@ -60,12 +60,14 @@ class ReferenceMesh:
         environment: Mapping[str, str],
         command: Sequence[str] = COMMAND,
         uid: int | None = None,
+        prefix: tuple[str, ...] = (),
     ) -> None:
         self.ca, self.cache = ca, cache
         self.programs: dict[str, Program] = {}
         self.domains: dict[str, str] = {}
         """The domain of each program that has one."""
         self._folder, self._environment, self._command, self._uid = folder, environment, command, uid
+        self._prefix = prefix or ("setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups")
         self._running = ExitStack()
         self._clusters = 0
         self.backups = self._owned_folder("backups")
@@ -90,7 +92,7 @@ class ReferenceMesh:
             number = len(self.cluster.nodes) + 1
             node, flags = self._new_node(number)
             if self._uid is not None:
-                node.prefix = ("setpriv", f"--reuid={self._uid}", f"--regid={self._uid}", "--clear-groups")
+                node.prefix = self._prefix
             token = run(self.node, "invite").out.strip() if self.cluster.nodes else None
             self.cluster.nodes.append(node)
             done = node.join(token, *flags) if token else node.up(*flags)
@@ -261,6 +263,7 @@ def reference_mesh(
     nodes: int = NODES,
     command: Sequence[str] = COMMAND,
     uid: int | None = None,
+    prefix: tuple[str, ...] = (),
     environment: Mapping[str, str] | None = None,
 ) -> Iterator[ReferenceMesh]:
     """Start the mesh, and yield it when all programs answer and the first backup is complete.
@@ -271,12 +274,13 @@ def reference_mesh(
         folder: Other users must be able to pass through it, as through that of `bench.meshes.scratch`.
         command: The program of the nodes, such as that of `tests.e2e.wheel.install_wheel`.
         uid: The ordinary user who runs the nodes and commands. It cannot run the compose project.
+        prefix: The command that switches to that user, if `setpriv` is not enough.
         environment: Further variables of the nodes.
     """
     assert set(only) <= {*PROGRAMS, *ENTRIES}, f"choose among {', '.join(sorted({*PROGRAMS, *ENTRIES}))}"
     assert not (why := missing(only)), why
     with pebble(folder / "ca") as ca:
-        new = partial(ReferenceMesh, command=command, uid=uid)
+        new = partial(ReferenceMesh, command=command, uid=uid, prefix=prefix)
         with installed_mesh(new, folder, ca, only, nodes, environment or {}) as mesh:
             yield mesh
 

@@ -46,8 +46,9 @@ pytestmark = [pytest.mark.nightly, pytest.mark.default_timing]
 ROUNDS = int(os.environ.get("VOLUME_ROUNDS") or sized(8, full=200))
 SEED = int(os.environ.get("VOLUME_SEED") or sized(0, full=random.randrange(1 << 32)))
 
+BUSY_PAUSE_S, IDLE_PAUSE_S = 0.02, 0.3
 DISK_BYTES = 1200 << 20
-BULK_MB = 70  # more than a ring, so that an absent member needs a copy
+BULK_FILES = 7  # of 10 MB: more than a ring, so that an absent member needs a copy
 
 KILLS = ("cut power", "kill daemon", "kill member")
 STOPS = ("stop daemon", "stop member", "stop both")
@@ -61,7 +62,7 @@ class Round:
     target: str
     seconds: float | None  # None: until the app takes writes again
     second: str = ""  # a fault for another node
-    is_long: bool = False  # the app then writes `BULK_MB`, and another node suffers `second` while the first returns
+    is_long: bool = False  # the app then writes `BULK_FILES`, and another node suffers `second` while the first returns
 
 
 FIRST_ROUNDS = (
@@ -188,9 +189,10 @@ def play(mesh, writer, victim, each, rng):
     with suffering(mesh, victim, each.fault, rng), ExitStack() as stack:
         if each.second and not each.is_long:
             stack.enter_context(suffering(mesh, other, each.second, rng))
+        writer.pause_s = IDLE_PAUSE_S
         writer.wait_for_more() if each.seconds is None else time.sleep(each.seconds)
-        for number in range(0, BULK_MB if each.is_long else 0, 10):
-            ask(other, APP, f"/bulk/{number}/10", timeout=60)
+        for number in range(BULK_FILES if each.is_long else 0):
+            ask(other, APP, f"/bulk/{number}", timeout=60)
     if each.is_long:
         time.sleep(rng.uniform(0, 2))
         with suffering(mesh, other, each.second, rng):
@@ -223,6 +225,7 @@ def test_no_synced_write_is_lost(record_property):
         with Writer(mesh, APP, per_node=True) as writer:
             members = wait_for_copies(mesh, 3)
             for number, each in enumerate(islice(plan, ROUNDS), 1):
+                writer.pause_s = BUSY_PAUSE_S  # so that the fault meets a commit
                 writer.wait_for_more()
                 victim = mesh.leader() if each.target == "leader" else members[each.target == "standby"]
                 role = "standby" if members.index(victim) else "primary"

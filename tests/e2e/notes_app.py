@@ -117,6 +117,7 @@ class Writer:
         self._mesh, self._app = mesh, app
         self.acknowledged: dict[int, float] = {}  # with the time
         self.overlaps: list[set[int]] = []
+        self.pause_s = 0.02  # between the notes of one client
         self._stop = threading.Event()
         self._numbers = itertools.count(time.time_ns() // 1000)
         groups = [[node] for node in mesh.nodes] if per_node else [mesh.nodes]
@@ -143,7 +144,7 @@ class Writer:
         assert not self.overlaps
 
     def _write(self, nodes) -> None:
-        while not self._stop.wait(0.02):
+        while not self._stop.wait(self.pause_s):
             number = next(self._numbers)
             with suppress(OSError, http.client.HTTPException):
                 node = nodes[number % len(nodes)]
@@ -151,7 +152,7 @@ class Writer:
                     self.acknowledged[number] = time.monotonic()
 
     def _watch(self) -> None:
-        while not self._stop.wait(0.1):
+        while not self._stop.wait(5 * self.pause_s):
             first = writers(self._app, self._mesh.folder)
             # One scan can see a process that ends and its successor, so both must be seen again.
             if len(first) > 1 and len(both := first & writers(self._app, self._mesh.folder)) > 1:

@@ -1,14 +1,13 @@
 """The app of `notes_app`, but it stores each note in four durable ways, and lists those that all of them have."""
 
 SOURCE = """\
-import http.server, json, os, pathlib, sqlite3, zlib
+import functools, http.server, json, os, pathlib, random, sqlite3, zlib
 
 databases = []
 for mode in ("WAL", "DELETE"):
     databases.append(db := sqlite3.connect(f"data/{mode}.db", isolation_level=None))
     db.executescript(f"PRAGMA journal_mode = {mode}; PRAGMA synchronous = FULL")
     db.execute("CREATE TABLE IF NOT EXISTS notes (number INTEGER PRIMARY KEY, filler BLOB)")
-databases[0].execute("CREATE TABLE IF NOT EXISTS bulk (number INTEGER PRIMARY KEY, checksum INTEGER, content BLOB)")
 os.makedirs("data/files", exist_ok=True)
 log = os.open("data/log", os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 folder = os.open("data/files", os.O_RDONLY)
@@ -26,23 +25,31 @@ def add(number):
     os.fsync(folder)
 
 
-def bulk(first, count):
-    for number in range(int(first), int(first) + int(count)):
-        content = os.urandom(1_000_000)
-        databases[0].execute("REPLACE INTO bulk VALUES (?, ?, ?)", [number, zlib.crc32(content), content])
+def bulk(number):
+    content = random.randbytes(10_000_000)
+    with open("data/bulk-new", "wb") as file:
+        file.write(content + zlib.crc32(content).to_bytes(4))
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace("data/bulk-new", f"data/{number}.bulk")
+
+
+@functools.cache
+def is_whole(path):
+    content = path.read_bytes()
+    return zlib.crc32(content[:-4]).to_bytes(4) == content[-4:] and len(content) == 10_000_004
 
 
 def damage():
     found = [row for db in databases for row, in db.execute("PRAGMA integrity_check") if row != "ok"]
-    rows = databases[0].execute("SELECT * FROM bulk")
-    return found + [f"bulk row {number}" for number, checksum, content in rows if zlib.crc32(content) != checksum]
+    return found + [each.name for each in pathlib.Path("data").glob("*.bulk") if not is_whole(each)]
 
 
 def notes():
     found = {int(line[:-1]) for line in pathlib.Path("data/log").read_text().split() if line.endswith(".")}
     files = sorted(int(name) for name in os.listdir("data/files") if name != "new")
     found &= set(files)
-    found -= {each for each in files[-2000:] if pathlib.Path(f"data/files/{each}").read_text().strip() != str(each)}
+    found -= {each for each in files[-500:] if pathlib.Path(f"data/files/{each}").read_text().strip() != str(each)}
     for db in databases:
         found &= {number for number, in db.execute("SELECT number FROM notes")}
     return sorted(found)

@@ -187,6 +187,16 @@ async def test_an_isolated_primary_ends_only_if_it_could_be_replaced(monkeypatch
     assert (node.process.leases[-1] == LEASE_S) == (not facts)
 
 
+async def test_a_primary_that_was_stopped_needlessly_waits_longer_the_next_time(monkeypatch):
+    node = Node(monkeypatch)
+    node.is_current.set()
+    node.has_quorum, node.process.has_standby = False, False
+    node.primary.needless_stop_at = began = trio.current_time()
+    with pytest.raises(IsolatedError), trio.fail_after(LEASE_S):
+        await node.primary.run()
+    assert trio.current_time() - began > 5
+
+
 async def test_a_hand_over_waits_for_the_runs_and_can_be_given_up(monkeypatch):
     node = Node(monkeypatch)
     node.is_current.set()

@@ -59,6 +59,7 @@ class MemberDriver:
         self._end = UNKNOWN_END  # of the last primary process, after a clean stop
         self._problem, self._cause = "", ""
         self._crashes, self._has_failed = 0, False
+        self._isolated_at = -inf  # when its primary was last stopped for isolation, unless it was then replaced
         self._is_closed = False
 
     def report(self) -> StoreReport:
@@ -122,6 +123,7 @@ class MemberDriver:
     def _fail(self, error: FreecloudError | OSError) -> None:
         is_new = self._problem != str(error) and not self._is_closed
         if isinstance(error, IsolatedError):
+            self._isolated_at = trio.current_time()
             self._context.core.events.add("volume.isolated", str(error))
         elif is_new and not isinstance(error, NOT_ITS_FAULT):
             self._context.core.events.add("volume.failed", f"this node's copy of {self._app} failed: {error}")
@@ -185,6 +187,7 @@ class MemberDriver:
         if self._is_primary():
             return
         self._end, self._has_failed, self._was_follower = UNKNOWN_END, False, True
+        self._isolated_at = -inf
         is_joiner = replication.joiner is not None and replication.joiner.id == self.member.id
         options = self._options(replication, control.FOLLOWER)._replace(may_create=is_joiner)
         process = await MemberProcess.start(options, duty_of(replication, self.member.id), child_env(os.environ))
@@ -231,6 +234,7 @@ class MemberDriver:
         began, failure = trio.current_time(), None
         with closing(process):
             primary = RunningPrimary(self._context, self._app, process, self._is_current, has_owners=has_owners)
+            primary.needless_stop_at = self._isolated_at
             self.running, self._problem, self._cause = primary, "", ""
             try:
                 await primary.run()

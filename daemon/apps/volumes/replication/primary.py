@@ -39,6 +39,9 @@ FIRST_CONTACT_S = 10.0
 QUORUM_FIRST_S = 0.15
 """The time before a standby is asked too. That is the second choice, because a barrier writes a frame."""
 
+SLACK, SLACK_S = 4.0, 3600.0
+"""For this long after a needless stop, the check waits this many times longer, so that a busy machine can recover."""
+
 CLEAN_STOP_S = 10.0
 STREAM_WAIT_S = 1.0
 """A follower may learn of an epoch before the primary has it. Its tunnel then waits for this long."""
@@ -65,6 +68,8 @@ class RunningPrimary(RunningMember):
         self._is_restarting = False
         self._may_fail_over = (-1, False)  # with the index of the cluster state
         self.has_mounted = False
+        self.needless_stop_at = -inf
+        """The time of the last stop for isolation, if no other member has been the primary since."""
         self.end: LogEnd = UNKNOWN_END
         """Its last frame, after a clean stop."""
         self._is_stopping = False
@@ -178,7 +183,9 @@ class RunningPrimary(RunningMember):
             await trio.sleep(max(CHECK_EVERY_S, DOUBT_S - ledger.age()))
             if not self.has_mounted or self._is_restarting or not self._can_be_replaced():
                 continue
-            if why := await why_isolated(ledger, context.read_barrier, pass_barrier, patience=context.patience):
+            slack = SLACK if trio.current_time() - self.needless_stop_at < SLACK_S else 1.0
+            why = await why_isolated(ledger, context.read_barrier, pass_barrier, patience=context.patience, slack=slack)
+            if why:
                 raise IsolatedError(f"{self._app} was stopped so that it cannot serve old files", why=why)
 
     def _needs_other_owners(self) -> bool:

@@ -4,6 +4,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from math import inf
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -107,6 +108,7 @@ class Node:
         monkeypatch.setattr(primary_module, "may_fail_over", lambda view, record: may_fail_over)
         monkeypatch.setattr(primary_module, "boottime", lambda: 0.0)
         monkeypatch.setattr(primary_module.runs, "have_ended", self._have_runs_ended)
+        monkeypatch.setattr(primary_module, "keep_new_data", AsyncMock(return_value=()))
         self.replication, self.has_quorum, self.has_runs, self.proposed, self.mounted = replication, True, True, [], {}
         configuration = configuration_of(frozenset(f"n{number + 1}" for number in range(voters)))
         ledger = SimpleNamespace(configuration=configuration, is_full=False, state=SimpleNamespace(applied=1))

@@ -211,7 +211,7 @@ def test_a_volume_is_converted_restored_imported_and_made_plain_again(nodes):
 
 
 def test_a_conversion_survives_a_crash_in_each_phase(nodes):
-    nodes.deploy("web", SERVER + "volumes: {data: data}\n")
+    nodes.deploy("web", SERVER + "volumes: {data: {path: data, replicate: false}}\n")
     fill = "head -c 70000000 /dev/urandom > data/large; for n in $(seq 2000); do echo $n > data/$n; done"
     digest = "cat data/* | sha256sum"
     expected = nodes.shell("web", f"{fill}; {digest}")

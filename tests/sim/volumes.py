@@ -242,7 +242,7 @@ class World:
         return f"{self.rng.getrandbits(64):016x}"
 
     def deploy(self):
-        replicate = self.rng.random() < 0.6 if self.toggles_replicate else None
+        replicate = self.toggles_replicate and self.rng.random() < 0.6
         spec = VolumeSpec(NAME, NAME, failover_s=self.failover_s, replicate=replicate)
         manifest = Manifest(APP, "serve", volumes=(spec,))
         number = 1 + max((number for _, number in self.state.releases), default=0)

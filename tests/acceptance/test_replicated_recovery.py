@@ -185,7 +185,7 @@ def test_a_plain_volume_is_saved_soon_after_a_change():
     require_restic()
     with scratch() as folder, cluster(folder) as mesh:
         node = mesh.start(2)[0]
-        notes_app.deploy(node, folder, APP)
+        notes_app.deploy_plain(node, folder, APP)
         wait_until("it has a first snapshot", lambda: listed(node)["volumes"][0]["snapshot"], 120)
         ask(node, APP, "/add/1")
         snapshots = f"/v1/volumes/{APP}/snapshots"

@@ -43,7 +43,7 @@ class Entry(NamedTuple):
 
 
 class Meta:
-    """A connection to meta.db, for one thread.
+    """A connection to meta.db, for one thread. Other processes cannot open the file meanwhile.
 
     Every method raises DiskError or DamagedError if SQLite fails, and then closes the connection, because SQLite may
     have rolled the transaction back. A row with a wrong checksum raises DamagedError, and leaves it open.
@@ -54,7 +54,8 @@ class Meta:
         try:
             # `Path.as_uri` imports urllib.request and OpenSSL, which cost each member 9 MB.
             escaped = "".join(f"%{byte:02x}" for byte in bytes(path.absolute()))
-            address = f"file:{escaped}?mode={'rwc' if is_new else 'rw'}"
+            # `unix-excl` keeps the WAL's index in memory. A mapped -shm file would raise SIGBUS on a full disk.
+            address = f"file:{escaped}?vfs=unix-excl&mode={'rwc' if is_new else 'rw'}"
             self._connection = sqlite3.connect(address, uri=True, isolation_level=None)
         except sqlite3.Error as error:
             raise failure(f"cannot open {path}", error) from error
@@ -126,6 +127,10 @@ class Meta:
         """Return inodes that have no links. They were open when a primary ended, and the next one must drop them."""
         rows = self.query(tables.INODES.selection("links = 0 AND number > ?"), (after, limit))
         return [self.check(row)[0] for row in rows]
+
+    @property
+    def next_inode(self) -> int:
+        return self._next_inode
 
     def allocate_inode(self) -> int:
         """Return an inode number that this store's history has never used."""

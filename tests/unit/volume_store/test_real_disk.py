@@ -16,7 +16,7 @@ from scheduler.volumes.store.extraction import extract
 from scheduler.volumes.store.failures import DiskFullError
 from scheduler.volumes.store.importing import link_into_store
 from scheduler.volumes.store.store import Store
-from tests.e2e.mounts import PowerDisk, fill, small_disk
+from tests.e2e.mounts import PowerDisk, fill
 from tests.unit.volume_store.model import GROUP, RING_BYTES, Model, append, copy, new_store, replay
 
 pytestmark = [
@@ -79,7 +79,7 @@ def test_a_store_survives_power_cuts(disk: PowerDisk, monkeypatch: pytest.Monkey
 
 def test_without_flushes_it_does_not(disk: PowerDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(data_files.Unsynced, "flush", lambda unsynced: None)
-    with pytest.raises((AssertionError, DamagedError), match=r"the content of inode|cut short"):
+    with pytest.raises((AssertionError, DamagedError), match=r"the content of inode|wrong checksum"):
         cut_power_repeatedly(disk, monkeypatch)
 
 
@@ -100,17 +100,19 @@ def test_a_finished_conversion_copy_and_extraction_are_durable(disk: PowerDisk) 
     assert (folder / "out/data/file").read_bytes() == data
 
 
-def test_a_store_survives_a_full_disk(tmp_path: Path) -> None:
-    writer, synced = Writer(), 0
-    with small_disk(tmp_path / "disk", 8 << 20) as folder:
-        new_store(folder / "store").close()
-        for _ in range(30):
-            with closing(Store.open(folder / "store", GROUP)) as store:
-                writer.check(store, synced)
-                filler = fill(folder)
-                os.truncate(filler, filler.stat().st_size - writer.rng.randrange(100_000))
-                with pytest.raises(DiskFullError):
-                    for _ in range(5000):
-                        writer.write(store)
-                synced = store.ring.synced
-            filler.unlink()
+def test_a_store_survives_a_full_disk(disk: PowerDisk) -> None:
+    """Its blocks are smaller than a page, so a file that SQLite maps would have holes, and raise SIGBUS."""
+    writer, synced, folder = Writer(), 0, disk.folder
+    assert os.statvfs(folder).f_frsize == 1024
+    new_store(folder / "store").close()
+    for _ in range(30):
+        with closing(Store.open(folder / "store", GROUP)) as store:
+            writer.check(store, synced)
+            assert str(folder) not in Path("/proc/self/maps").read_text()
+            filler = fill(folder)
+            os.truncate(filler, filler.stat().st_size - writer.rng.randrange(100_000))
+            with pytest.raises(DiskFullError):
+                for _ in range(5000):
+                    writer.write(store)
+            synced = store.ring.synced
+        filler.unlink()

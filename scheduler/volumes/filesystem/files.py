@@ -15,6 +15,7 @@ from stat import S_IFDIR, S_IFMT, S_IMODE, S_ISDIR, S_ISGID, S_ISUID, S_IXGRP
 from time import time_ns
 from typing import NamedTuple
 
+from scheduler.volumes.filesystem.inode_set import InodeSet
 from scheduler.volumes.filesystem.lookup_counts import LookupCounts
 from scheduler.volumes.filesystem.space import FILE_BYTES, RESERVE_BYTES, Space
 from scheduler.volumes.filesystem.working_copy import WorkingCopy
@@ -31,7 +32,6 @@ XATTR_LIST_BYTES_MAX = 65_536
 ROW_BYTES = 512
 """Claimed for an inode or a name in meta.db."""
 
-SYNCED_FILES_MAX = 4096
 ORPHANS_PER_QUERY = 1024
 
 
@@ -71,7 +71,8 @@ class Files:
         self._open_orphans: set[int] = set()
         self.closed_orphans = array("Q")
         """Inodes without a name or a reference of the kernel, which wait for `drop_orphan`."""
-        self._synced: dict[int, None] = {}  # the most recent last
+        self._synced = InodeSet()
+        self._first_new = self._meta.next_inode  # an earlier primary may have synced the inodes before this one
         self.needs_commit = False
         """Set by an operation whose answer must wait like that of `fsync`. The server resets it."""
         after = 0
@@ -180,7 +181,7 @@ class Files:
     def _move(self, inode: Inode, parent: int, name: bytes, now: int) -> None:
         self._copy.change_name(SetName(parent, name, inode.number))
         self._copy.set_inode(inode._replace(changed=now, parent=parent if S_ISDIR(inode.mode) else 0))
-        if inode.number in self._synced:
+        if inode.number in self._synced or inode.number < self._first_new:
             self.needs_commit = True
 
     def _drop_link(self, inode: Inode, now: int) -> None:
@@ -214,15 +215,12 @@ class Files:
 
     def drop_orphan(self) -> None:
         number = self.closed_orphans.pop()
-        self._synced.pop(number, None)
+        self._synced.discard(number)
         self._copy.drop_inode(number)
 
     def sync(self, number: int) -> None:
         """Wait for a commit now, and when the file is deleted or renamed: SQLite commits by deleting its journal."""
-        self._synced.pop(number, None)
-        self._synced[number] = None
-        if len(self._synced) > SYNCED_FILES_MAX:
-            del self._synced[next(iter(self._synced))]
+        self._synced.add(number)
         self.needs_commit = True
 
     # Content and attributes.
@@ -237,6 +235,9 @@ class Files:
         length = len(data)
         if offset + length > FILE_BYTES_MAX:
             raise Refusal(errno.EFBIG)
+        if offset < size:
+            self._copy.check_block(number, offset)
+            self._copy.check_block(number, offset + length)
         needed = length if offset == size > 0 else length + FILE_BYTES
         self._claim(needed, RESERVE_BYTES // 2 if is_mapped else 0)
         size, now = max(size, offset + length), time_ns()
@@ -262,6 +263,7 @@ class Files:
             if wanted.size > FILE_BYTES_MAX:
                 raise Refusal(errno.EFBIG)
             if wanted.size < size:
+                self._copy.check_block(number, wanted.size)
                 self._copy.shorten(number, wanted.size)
             size, modified = wanted.size, now
         if wanted.drops_privileges:

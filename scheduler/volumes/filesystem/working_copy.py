@@ -18,6 +18,7 @@ from scheduler.volumes.store.changes import (
     SetXattr,
     Write,
 )
+from scheduler.volumes.store.checksums import BLOCK_BYTES
 from scheduler.volumes.store.data_files import path_of
 from scheduler.volumes.store.store import Store
 
@@ -68,6 +69,11 @@ class WorkingCopy:
         content[: len(committed)] = committed
         self._content.overlay(number, offset, content)
         return content
+
+    def check_block(self, number: int, offset: int) -> None:
+        """Raise DamagedError if an offset is inside a damaged block. After a change there, no repair would fit."""
+        if offset % BLOCK_BYTES:
+            self._store.read(number, offset, 1)
 
     def stored_bytes(self, number: int) -> int:
         """Return the disk space of a file's committed content."""

@@ -11,7 +11,6 @@ from zlib import crc32
 BLOCK_BYTES = 4096
 BLOCKS = 16
 CHUNK_BYTES = BLOCKS * BLOCK_BYTES
-ALL_BLOCKS = (1 << BLOCKS) - 1
 
 _SUMS = struct.Struct(f"<{BLOCKS}I")
 _ZEROS = memoryview(bytes(BLOCK_BYTES))
@@ -19,15 +18,24 @@ _OF_ZEROS = crc32(_ZEROS)
 
 
 def of_block(block: bytes | memoryview) -> int:
+    if not block:
+        return 0
     if len(block) == BLOCK_BYTES:
         return crc32(block) ^ _OF_ZEROS
     return crc32(_ZEROS[len(block) :], crc32(block)) ^ _OF_ZEROS
 
 
+def of_blocks(data: bytes | memoryview, count: int) -> list[int]:
+    """Return the checksums of `count` blocks, which hold `data` and then zeros."""
+    view, whole = memoryview(data), len(data) - len(data) % BLOCK_BYTES
+    sums = [crc32(view[start : start + BLOCK_BYTES]) ^ _OF_ZEROS for start in range(0, whole, BLOCK_BYTES)]
+    if whole < len(data):
+        sums.append(of_block(view[whole:]))
+    return sums + [0] * (count - len(sums))
+
+
 def of_chunk(data: bytes) -> bytes:
-    view = memoryview(data)
-    sums = [of_block(view[start : start + BLOCK_BYTES]) for start in range(0, len(data), BLOCK_BYTES)]
-    return pack(sums + [0] * (BLOCKS - len(sums)))
+    return pack(of_blocks(data, BLOCKS))
 
 
 def pack(sums: list[int]) -> bytes:

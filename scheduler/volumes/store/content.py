@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from mesh.errors import DamagedError
 from scheduler.volumes.store import checksums, tables
-from scheduler.volumes.store.checksums import ALL_BLOCKS, BLOCK_BYTES, BLOCKS, CHUNK_BYTES
+from scheduler.volumes.store.checksums import BLOCK_BYTES, BLOCKS, CHUNK_BYTES
 from scheduler.volumes.store.data_files import DataFiles, path_of
 from scheduler.volumes.store.meta import Meta
 
-DIRTY_CHUNKS_MAX = 128
-"""Checksums are updated once this many chunks have changed, while their pages and descriptors are still cached."""
+CHANGED_CHUNKS_MAX = 128
+"""The checksums of this many chunks wait in memory, so that many writes to a chunk change its row once."""
 DAMAGED_CHUNKS_MAX = 1024
 
 
@@ -19,55 +19,91 @@ class Content:
         self.meta = meta
         self.position = 0
         """Of the frame that is being applied, or was applied last."""
+        self.is_exact = True
+        """False while that frame is applied to files that may be ahead of their checksums."""
         self.damaged: set[tuple[int, int]] = set()
         """Inodes and numbers of chunks that were found damaged. Further ones are listed after these are repaired."""
-        self._dirty: dict[tuple[int, int], int] = {}  # a bit for each block whose checksum is out of date
+        self._changed: dict[tuple[int, int], list[int]] = {}  # the checksums that are not in meta.db yet
 
     def read(self, inode: int, offset: int, size: int) -> bytes:
         """Return up to `size` bytes; the rest are zeros.
 
         Raises:
-            DamagedError: The data file is lost or cut short.
+            DamagedError: A block does not match its checksum.
         """
-        data = self.files.read(inode, offset, size) or b""
-        if len(data) < size:
-            self._check_end(inode, offset + len(data))
-        return data
-
-    def _check_end(self, inode: int, end: int) -> None:
-        """Raise DamagedError if a file that ends here or earlier should have data in a later block."""
-        chunk, block = divmod(-(-end // BLOCK_BYTES), BLOCKS)
-        statement = "SELECT chunk, sums FROM chunks WHERE inode = ? AND chunk >= ? LIMIT 2"
-        for number, sums in self.meta.query(statement, (inode, chunk)):
-            is_expected = len(sums) > (4 * block if number == chunk else 0)
-            if is_expected and (inode, number) not in self._dirty:
-                self.note_damage(inode, number)
-                raise DamagedError(f"cannot read {path_of(self.files.folder, inode)}", why="it is missing or cut short")
+        skipped = offset % BLOCK_BYTES
+        first, end = offset // BLOCK_BYTES, -(-(offset + size) // BLOCK_BYTES)
+        data = self.files.read(inode, offset - skipped, (end - first) * BLOCK_BYTES) or b""
+        found = checksums.of_blocks(data, end - first)
+        expected = []
+        for chunk in range(first // BLOCKS, -(-end // BLOCKS)):
+            expected += self._changed.get((inode, chunk)) or self._saved_sums(inode, chunk)
+        del expected[: first % BLOCKS], expected[len(found) :]
+        if found != expected:
+            wrong = [first + index for index, each in enumerate(found) if each != expected[index]]
+            for block in wrong:
+                self.note_damage(inode, block // BLOCKS)
+            why = f"the block at byte {wrong[0] * BLOCK_BYTES} is missing or has a wrong checksum"
+            raise DamagedError(f"cannot read {path_of(self.files.folder, inode)}", why=why)
+        return data[skipped : skipped + size]
 
     def write(self, inode: int, offset: int, data: bytes) -> None:
         if not data:
             return
+        self.files.create(inode)
+        view, done = memoryview(data), 0
+        while done < len(data):
+            chunk, within = divmod(offset + done, CHUNK_BYTES)
+            self._sum_write(inode, chunk, within, view[done : done + CHUNK_BYTES - within])
+            done += CHUNK_BYTES - within
         self.files.write(inode, offset, data)
-        chunk, first = divmod(offset // BLOCK_BYTES, BLOCKS)
-        end = (offset + len(data) - 1) // BLOCK_BYTES + 1 - chunk * BLOCKS
-        blocks = (1 << end) - (1 << first)
-        while blocks:
-            self._dirty[inode, chunk] = self._dirty.get((inode, chunk), 0) | blocks & ALL_BLOCKS
-            blocks >>= BLOCKS
-            chunk += 1
-        if len(self._dirty) >= DIRTY_CHUNKS_MAX:
-            self.update_checksums()
+        if len(self._changed) >= CHANGED_CHUNKS_MAX:
+            self.save_checksums()
+
+    def _sum_write(self, inode: int, chunk: int, offset: int, data: memoryview) -> None:
+        """Update a chunk's checksums for data that is about to be written at an offset in it."""
+        if len(data) == CHUNK_BYTES:
+            self._changed[inode, chunk] = checksums.of_blocks(data, BLOCKS)
+            return
+        sums = self._changing_sums(inode, chunk)
+        block, within = divmod(offset, BLOCK_BYTES)
+        while data:
+            piece, data = data[: BLOCK_BYTES - within], data[BLOCK_BYTES - within :]
+            if len(piece) == BLOCK_BYTES:
+                sums[block] = checksums.of_block(piece)
+            else:
+                old, error = self._block_and_error(inode, chunk, block, sums[block])
+                new = b"".join((old[:within].ljust(within, b"\0"), piece, old[within + len(piece) :]))
+                sums[block] = checksums.of_block(new) ^ error
+            block, within = block + 1, 0
+
+    def _block_and_error(self, inode: int, chunk: int, block: int, recorded: int) -> tuple[bytes, int]:
+        """Return a block of which a part will change, and the bits in which its checksum differs from the record.
+
+        The new checksum must differ in the same bits. A CRC is linear, so it is then that of the undamaged block, which
+        a repair can find. If the change itself replaces damaged bytes, no block matches, and the damage stays known.
+        """
+        data = self.files.read(inode, chunk * CHUNK_BYTES + block * BLOCK_BYTES, BLOCK_BYTES) or b""
+        error = checksums.of_block(data) ^ recorded if self.is_exact else 0
+        if error:
+            self.note_damage(inode, chunk)
+        return data, error
 
     def set_length(self, inode: int, length: int) -> None:
-        self.files.shorten(inode, length)
-        chunk, within = divmod(length, CHUNK_BYTES)
-        self._forget_from(inode, chunk + 1 if within else chunk)
+        chunk, offset = divmod(length, CHUNK_BYTES)
+        self._forget_from(inode, chunk + 1 if offset else chunk)
         self.meta.put(tables.TRUNCATIONS, (inode, self.position))
-        if within and ((inode, chunk) in self._dirty or self.sums(inode, chunk) is not None):
-            blocks = (1 << BLOCKS) - (1 << within // BLOCK_BYTES)
-            self._dirty[inode, chunk] = self._dirty.get((inode, chunk), 0) | blocks
-        if len(self._dirty) >= DIRTY_CHUNKS_MAX:
-            self.update_checksums()
+        if offset and ((inode, chunk) in self._changed or self.sums(inode, chunk) is not None):
+            sums = self._changing_sums(inode, chunk)
+            block, within = divmod(offset, BLOCK_BYTES)
+            if within:
+                old, error = self._block_and_error(inode, chunk, block, sums[block])
+                sums[block] = checksums.of_block(old[:within]) ^ error
+                block += 1
+            sums[block:] = [0] * (BLOCKS - block)
+        self.files.shorten(inode, length)
+        if len(self._changed) >= CHANGED_CHUNKS_MAX:
+            self.save_checksums()
 
     def drop(self, inode: int) -> None:
         self.files.remove(inode)
@@ -76,30 +112,29 @@ class Content:
 
     def _forget_from(self, inode: int, first_chunk: int) -> None:
         self.meta.query("DELETE FROM chunks WHERE inode = ? AND chunk >= ?", (inode, first_chunk))
-        for key in [key for key in self._dirty if key[0] == inode and key[1] >= first_chunk]:
-            del self._dirty[key]
+        for key in [key for key in self._changed if key[0] == inode and key[1] >= first_chunk]:
+            del self._changed[key]
         if self.damaged:
             self.damaged -= {key for key in self.damaged if key[0] == inode and key[1] >= first_chunk}
 
-    def update_checksums(self) -> None:
-        """Read the changed blocks back, and record their checksums. Other blocks keep theirs, damaged or not."""
-        rows = []
-        for (inode, chunk), blocks in self._dirty.items():
-            first = (blocks & -blocks).bit_length() - 1
-            size = (blocks.bit_length() - first) * BLOCK_BYTES
-            data = memoryview(self.files.read(inode, chunk * CHUNK_BYTES + first * BLOCK_BYTES, size) or b"")
-            sums = checksums.unpack(b"" if blocks == ALL_BLOCKS else self.sums(inode, chunk) or b"")
-            for start in range(0, size, BLOCK_BYTES):
-                number = first + start // BLOCK_BYTES
-                if blocks >> number & 1:
-                    sums[number] = checksums.of_block(data[start : start + BLOCK_BYTES])
-            rows.append(tables.with_checksum((inode, chunk, checksums.pack(sums), self.position)))
-        if rows:
-            self.meta.put_rows(tables.CHUNKS, tuple(rows))
-            self._dirty.clear()
+    def _changing_sums(self, inode: int, chunk: int) -> list[int]:
+        sums = self._changed.get((inode, chunk))
+        if sums is None:
+            sums = self._changed[inode, chunk] = self._saved_sums(inode, chunk)
+        return sums
+
+    def _saved_sums(self, inode: int, chunk: int) -> list[int]:
+        return checksums.unpack(self.sums(inode, chunk) or b"")
+
+    def save_checksums(self) -> None:
+        """Put the checksums of the changed chunks into meta.db."""
+        if self._changed:
+            rows = [(*key, checksums.pack(sums), self.position) for key, sums in self._changed.items()]
+            self.meta.put_rows(tables.CHUNKS, tuple(map(tables.with_checksum, rows)))
+            self._changed.clear()
 
     def sums(self, inode: int, chunk: int) -> bytes | None:
-        """Return a chunk's recorded checksums, or None if it is a hole."""
+        """Return a chunk's saved checksums, or None if it is a hole."""
         row = self.meta.checked_row("SELECT * FROM chunks WHERE inode = ? AND chunk = ?", (inode, chunk))
         return None if row is None else row[2]
 
@@ -124,11 +159,8 @@ class Content:
 
         A block is taken only if it matches this store's checksum, so the other member may be at any position.
         """
-        self.update_checksums()
-        sums = self.sums(inode, chunk)
-        if sums is None:
-            self.damaged.discard((inode, chunk))
-            return True
+        self.save_checksums()
+        sums = self.sums(inode, chunk) or b""
         self.replace_chunk(inode, chunk, checksums.best_blocks(sums, self.read_chunk(inode, chunk), data))
         return self.check_chunk(inode, chunk, sums, self.read_chunk(inode, chunk))
 

@@ -83,7 +83,7 @@ class CopySender:
     def _changed_chunks(self, after: Row) -> tuple[list[Row], Row | None]:
         """Return some changed chunks, each with its checksums if they do not match, and the last key examined."""
         content = self._store.content
-        content.update_checksums()
+        content.save_checksums()
         chunks: list[Row] = []
         last_key, size = None, 0
         for row in content.meta.rows(tables.CHUNKS, after, tables.CHUNKS.rows_per_step):

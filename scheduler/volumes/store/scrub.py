@@ -47,7 +47,7 @@ class Scrub:
         if not self._store.is_exact:
             return False
         content, table = self._store.content, self._cursor.table
-        content.update_checksums()
+        content.save_checksums()
         rows = self._store.meta.rows(table, self._cursor.after, table.rows_per_step)
         checked_bytes = 0
         for row in map(self._store.meta.check, rows):
@@ -78,7 +78,7 @@ class Comparer:
         """
         store, table, after = self._store, self._cursor.table, self._cursor.after
         assert store.is_exact and store.applied == store.ring.last
-        store.content.update_checksums()
+        store.content.save_checksums()
         digest, last_key = digests.of_rows(store.meta, table.name, after, table.rows_per_step)
         if self._cursor.advance(last_key):
             self.passes += 1

@@ -211,7 +211,7 @@ class Store:
         if changes is None:
             changes = frames.changes_of(self.ring.read(position))
         content = self.content
-        content.position = position
+        content.position, content.is_exact = position, self.is_exact
         for change in changes:
             if type(change) is Write:
                 content.write(*change)
@@ -233,7 +233,7 @@ class Store:
 
     def _compare(self, theirs: Comparison) -> None:
         if theirs.position == self.applied.position and self.is_exact:
-            self.content.update_checksums()
+            self.content.save_checksums()
             if digests.of_rows(self.meta, theirs.table, theirs.after, theirs.rows_max).digest != theirs.digest:
                 self.difference = f"the table {theirs.table} differs from the primary's at position {theirs.position}"
 
@@ -242,7 +242,7 @@ class Store:
     def begin_checkpoint(self) -> Checkpoint:
         """Commit meta.db. It must hold no change beyond `applied`, so a primary first waits for all its frames."""
         if not self.needs_copy:
-            self.content.update_checksums()
+            self.content.save_checksums()
             self.meta.commit(self.applied)
         if self._unfinished is not None:  # this checkpoint replaces it
             for inode in self._unfinished.unsynced.inodes:
@@ -306,7 +306,6 @@ def _check_positions(path: Path, state: State, ring: Ring, meta: Meta) -> None:
 
 def _remove_meta(path: Path, *, keeps_database: bool = False) -> None:
     (path / f"{META}-wal").unlink(missing_ok=True)
-    (path / f"{META}-shm").unlink(missing_ok=True)
     if not keeps_database:
         (path / META).unlink(missing_ok=True)
 

@@ -15,7 +15,9 @@ import pytest
 
 from scheduler.volumes.filesystem.requests import BACKGROUND_REQUESTS_MAX
 from scheduler.volumes.store.data_files import path_of
+from tests.tiers import sized
 from tests.unit.volume_filesystem.mounts import NEEDS_ROOT, Mounted, wait_until
+from tests.unit.volume_store.model import flip
 
 pytestmark = [pytest.mark.integration, NEEDS_ROOT]
 
@@ -93,6 +95,29 @@ def test_syncs_and_the_removal_of_a_synced_file_wait_for_all_earlier_changes(
         assert not waiting.done()
         mounted.send("release")
         waiting.result(10)
+
+
+def test_a_synced_file_is_remembered_after_many_others_and_after_a_restart(
+    mounted: Mounted, pool: ThreadPoolExecutor
+) -> None:
+    for name in ("journal", "temporary"):
+        (mounted.path / name).write_bytes(b"synced")
+        sync(mounted.path / name)
+    others = [mounted.path / str(index) for index in range(sized(50, full=5000))]
+    for action in (Path.touch, sync):
+        for other in others:
+            action(other)
+
+    def assert_waits(call: Callable[..., object], *arguments: object) -> None:
+        mounted.send("hold")
+        waiting = pool.submit(call, *arguments)
+        mounted.wait_for(waiters=1)
+        mounted.send("release")
+        waiting.result(10)
+
+    assert_waits(os.unlink, mounted.path / "journal")
+    mounted.crash_and_restart()
+    assert_waits(os.rename, mounted.path / "temporary", mounted.path / "final")
 
 
 def test_a_crash_keeps_committed_changes_and_drops_the_others_and_open_orphans(mounted: Mounted) -> None:
@@ -179,6 +204,22 @@ def test_a_lost_data_file_gives_an_error_and_no_zeros(mounted: Mounted) -> None:
         (mounted.path / "lost").read_bytes()
     assert "missing" in mounted.send()["damage"]
     assert (mounted.path / "whole").read_bytes() == b"content"
+
+
+def test_a_damaged_block_is_neither_read_nor_changed_in_part(mounted: Mounted) -> None:
+    (mounted.path / "file").write_bytes(b"x" * 3 * 4096)
+    number = (mounted.path / "file").stat().st_ino
+    mounted.send("checkpoint")
+    flip(path_of(str(mounted.folder / "store/data"), number), 5000)
+    mounted.crash_and_restart()
+    with (mounted.path / "file").open("r+b", buffering=0) as file:
+        for call, *arguments in ((os.pread, 1, 4096), (os.pwrite, b"y", 4096), (os.ftruncate, 6000)):
+            with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+                call(file.fileno(), *arguments)
+        assert os.pread(file.fileno(), 1, 8192) == b"x"
+        os.pwrite(file.fileno(), b"y" * 4096, 4096)
+        os.fsync(file.fileno())
+    assert read_uncached(mounted.path / "file") == b"x" * 4096 + b"y" * 4096 + b"x" * 4096
 
 
 def test_a_full_disk_refuses_writes_and_allows_deletions(tmp_path: Path) -> None:

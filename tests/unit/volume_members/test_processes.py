@@ -7,7 +7,7 @@ import random
 import signal
 import subprocess
 import sys
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -268,6 +268,24 @@ async def test_members_repair_each_other_and_report_what_they_cannot(tmp_path):
         await group.next_epoch()
         for process in group.processes.values():
             await wait_for(process, lambda status: f"inode {inode} is damaged" in status.damage)
+
+
+@pytest.mark.nightly
+async def test_a_failed_read_starts_a_repair(tmp_path):
+    async with running_group(tmp_path) as group:
+        await group.admit("b")
+        await group.run(BULK, "file", 1)
+        content, inode = (group.root / "file").read_bytes(), (group.root / "file").stat().st_ino
+        await group.stop_all()
+        damage(tmp_path / "a", inode, 100)
+        await group.next_epoch()
+        found = None
+        with trio.fail_after(WAIT_S):
+            while found is None:
+                with suppress(OSError):
+                    found = await trio.Path(group.root / "file").read_bytes()
+        assert found == content
+        assert not (await group.primary.status()).damage
 
 
 @pytest.mark.nightly

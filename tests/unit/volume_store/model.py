@@ -123,6 +123,7 @@ class Model:
         shards = [int(each.name, 16) for each in store.content.files.folder.iterdir()]
         assert all(shard < SHARDS for shard in shards)
         assert {each for shard in shards for each in inodes_in(store.content.files.folder, shard)} <= set(self.inodes)
+        assert not store.content.damaged
         assert not scrubbed(store)
 
 

@@ -128,6 +128,31 @@ def test_a_scrub_finds_damage_that_a_write_nearby_does_not_hide(primary: Store, 
     assert not scrubbed(primary)
 
 
+@pytest.mark.parametrize("change", [Write(2, 5000, b"same block"), SetLength(2, 5000)])
+def test_a_change_to_a_damaged_block_leaves_it_unreadable_and_repairable(
+    primary: Store, follower: Store, change: Write | SetLength
+) -> None:
+    flip(data_file(follower, 2), 4500)
+    commit(primary, [change])
+    follow(follower, primary)
+    assert follower.content.damaged == {(2, 0)}
+    assert follower.read(2, 1, 4095) == DATA[1:4096]
+    with pytest.raises(DamagedError, match="block at byte 4096"):
+        follower.read(2, 1, 4096)
+    assert follower.content.repair(2, 0, primary.content.read_chunk(2, 0))
+    assert follower.read(2, 0, len(DATA)) == primary.read(2, 0, len(DATA))
+    assert not compare(primary, follower)
+
+
+def test_only_a_write_of_the_whole_block_ends_its_damage(primary: Store) -> None:
+    flip(data_file(primary, 2), 0)
+    flip(data_file(primary, 2), 4000)
+    commit(primary, [Write(2, 0, b"part")])
+    assert scrubbed(primary) == {(2, 0)}
+    commit(primary, [Write(2, 0, DATA[:4096])])
+    assert not scrubbed(primary)
+
+
 @pytest.mark.parametrize("length", [None, 2 * CHUNK_BYTES + 4096])
 def test_a_lost_or_shortened_data_file_is_not_read_as_zeros(primary: Store, length: int | None) -> None:
     primary.content.files.close()
@@ -176,9 +201,8 @@ def test_a_comparison_finds_what_checksums_cannot_and_a_whole_copy_repairs_it(
 ) -> None:
     if table == "names":
         follower.meta.apply(RemoveName(ROOT, b"small"))
-    else:  # a write to the same block records the damage as correct
-        flip(data_file(follower, 3), 3)
-        commit(primary, [Write(3, 0, b"n")])
+    else:
+        follower.content.write(3, 0, b"n")
     assert f"the table {table} differs" in compare(primary, follower)
     assert not scrubbed(follower)
     follower.require_whole_copy()

@@ -77,7 +77,7 @@ class Run:
         patch.setattr(Path, "replace", replace)
         patch.setattr(copying, "_SHARDS_PER_MESSAGE", 64)
         patch.setattr(copying, "_CHUNKS_PER_MESSAGE", 2)
-        patch.setattr("scheduler.volumes.store.content.DIRTY_CHUNKS_MAX", self.rng.choice((2, 128)))
+        patch.setattr("scheduler.volumes.store.content.CHANGED_CHUNKS_MAX", self.rng.choice((2, 128)))
         patch.setattr(data_files, "SINGLE_SYNCS_MAX", self.rng.choice((2, 64)))
         patch.setattr(data_files, "DESCRIPTORS_MAX", 3)
 

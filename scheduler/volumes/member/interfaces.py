@@ -22,6 +22,9 @@ class Limits(NamedTuple):
     """Changes wait at either of these limits, which bounds the loss of unsynced writes."""
     notice_delay_s: float = 0.02
     """The news of a commit waits this long for a frame to travel with."""
+    batch_interval_s: float = 0.02
+    batch_bytes: int = MIB // 4
+    """A commit needs only the quickest standby. The others get one batch of frames in this time, or for these bytes."""
     note_delay_s: float = 0.5
     """A follower notes its committed position after this long, or after `frame_bytes`, and then applies the frames."""
     silence_s: float = 5.0

@@ -51,6 +51,7 @@ class Primary:
         self._uncommitted_bytes = 0
         self._epoch_barrier = 0  # the position of the first frame under this duty
         self._barrier_epoch = 0
+        self._quickest = ""  # the standby whose acknowledgement made the last commit
         self._barrier_wanted = self._barrier_cut = 0
         self._frame_at = self._checkpoint_at = self._stop_at = inf
         self._is_paused = self._is_draining = self._is_stopping = self._is_sealed = False
@@ -134,7 +135,7 @@ class Primary:
         return True
 
     def next_message(self, peer_id: str, now: float) -> Message | None:
-        return self.followers[peer_id].next_message(self.committed, now)
+        return self.followers[peer_id].next_message(self.committed, now, is_quickest=peer_id == self._quickest)
 
     def send_deadline(self, peer_id: str) -> float:
         return self.followers[peer_id].deadline
@@ -199,6 +200,9 @@ class Primary:
         position = self._replicated()
         if position >= self._epoch_barrier and position > self.committed:
             self.committed, self._barrier_epoch = position, self.duty.epoch
+            furthest = [each for each in self.duty.standbys if self.followers[each].acknowledged >= position]
+            if furthest and self._quickest not in furthest:
+                self._quickest = furthest[0]
 
     def _apply(self, now: float) -> None:
         storage = self._storage

@@ -60,7 +60,7 @@ class Progress:
         self._is_complete = self._is_full = False
         self._copy: CopySource | None = None
         self._copy_since = self._copied_bytes = 0
-        self._heard_at = now
+        self._heard_at = self._batch_at = now
         self._heartbeat_at = self._notice_at = inf
         self._round_trips: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
         self._goal, self._goal_at, self._caught_up_at = 0, -inf, -inf
@@ -96,7 +96,7 @@ class Progress:
         else:
             raise violation(f"a follower sent {type(message).__name__} while it was {self.phase.value}")
 
-    def next_message(self, committed: int, now: float) -> Message | None:
+    def next_message(self, committed: int, now: float, *, is_quickest: bool) -> Message | None:
         if self._handshake is not None:
             message, self._handshake = self._handshake, None
             return message
@@ -104,7 +104,7 @@ class Progress:
             self._heartbeat_at = now + self._limits.heartbeat_s
             return Heartbeat(self._notify(committed), now)
         if self.phase is Phase.STREAMING:
-            return self._next_from_ring(committed, now)
+            return self._next_from_ring(committed, now, is_quickest=is_quickest)
         if self.phase is Phase.COPYING:
             return self._next_from_copy()
         if self.phase is Phase.AWAITING_COPY:
@@ -167,17 +167,24 @@ class Progress:
             self._copied_bytes = 0
             self.throttle.reset()
 
-    def _next_from_ring(self, committed: int, now: float) -> Message | None:
-        if self._next < self._storage.first:
-            self._start_probing()
-            return self.next_message(committed, now)
-        if self._next <= self._storage.last.position:
-            frame = self._storage.read(self._next)
+    def _next_from_ring(self, committed: int, now: float, *, is_quickest: bool) -> Message | None:
+        storage, limits = self._storage, self._limits
+        last = storage.last.position
+        if self._next <= last:
+            if not is_quickest and now < self._batch_at and storage.bytes_after(self._next - 1) < limits.batch_bytes:
+                self._notice_at = self._batch_at
+                return None
+            if self._next < storage.first:
+                self._start_probing()
+                return self.next_message(committed, now, is_quickest=is_quickest)
+            frame = storage.read(self._next)
+            if self._next == last:
+                self._batch_at = now + limits.batch_interval_s
             self._next += 1
             self.throttle.sent(len(frame))
             return Append(self._notify(committed), frame)
         if self.notified < committed:
-            self._notice_at = min(self._notice_at, now + self._limits.notice_delay_s)
+            self._notice_at = min(self._notice_at, now + limits.notice_delay_s)
             if now >= self._notice_at:
                 return Heartbeat(self._notify(committed), None)
         return None

@@ -35,6 +35,7 @@ class StoreReport:
     ] = ()  # on a primary: the members that have acknowledged nothing for a second although frames wait
     damaged: tuple[str, ...] = ()  # the members in whose stores it found wrong checksums
     problem: str = ""  # its last failure, until it has recovered
+    outrun: tuple[str, ...] = ()  # on a primary: the members whose copies do not gain on the app
 
 
 @dataclass(frozen=True, slots=True)

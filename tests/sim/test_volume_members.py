@@ -178,6 +178,59 @@ def test_the_app_is_slowed_until_a_copy_gains(is_throttled, monkeypatch):
     assert a.files.written_bytes > before
 
 
+def test_a_link_that_is_slower_than_the_bursts_ends_the_throttle_after_one_copy():
+    throttle = Throttle(burst_bytes=100)
+    throttle.repeat_copy(500)
+    throttle.repeat_copy(500)
+    for second in range(10):
+        throttle.written(200, second)
+        assert throttle.is_pausing(second) and not throttle.is_pausing(second + 1)
+    assert not throttle.has_given_up
+    throttle.repeat_copy(500)
+    throttle.written(200, 10)
+    assert throttle.has_given_up and not throttle.is_pausing(10)
+
+
+@pytest.mark.nightly
+def test_a_follower_that_cannot_gain_is_reported_and_no_longer_slows_the_app(monkeypatch):
+    monkeypatch.setattr("scheduler.volumes.member.throttle.PAUSE_S_MAX", 0.1)  # so the bursts exceed the link
+    world, a, _, c = healthy()
+    world.writes_per_tick, world.file_count = 2, 200
+    world.run(3)
+    world.set_standbys(["b"])
+    world.replace_store(c)
+    c.bytes_per_s = 1000
+
+    def is_outrun():
+        return any(each.is_outrun for each in a.status().followers)
+
+    world.run_until(is_outrun, 200)
+    assert longest_pause(world, 5) < 0.5
+    world.settle()
+    assert not is_outrun()
+
+
+def test_the_slower_standby_gets_batches_and_takes_over_from_the_quicker_one():
+    world, a, b, c = healthy()
+    world.writes_per_tick, world.sync_share = 1, 1
+    for slow, quick in ((b, c), (c, b)):
+        slow.bytes_per_s, quick.bytes_per_s = 4000, 1e6
+        world.run(2)
+        assert a.machine._quickest == quick.id
+    c.bytes_per_s = 20_000
+    world.run(2)
+    ends = {b.id: set(), c.id: set()}
+    for _ in range(100):
+        world.tick()
+        for name, follower in a.machine.followers.items():
+            ends[name].add(follower._next)
+    assert 5 < len(ends[c.id]) < len(ends[b.id]) / 2
+    b.cut_power()
+    b.down_until = world.now + 2
+    assert longest_pause(world, 2) < 0.3
+    world.settle()
+
+
 def restore_primary(world, backup):
     world.primary.kill()
     world.primary.platter, world.may_fork = backup, True

@@ -103,6 +103,8 @@ class FollowerStatus(NamedTuple):
     round_trip_s: float = 0.0
     silent_s: float = 0.0
     """The time since its last message, or since it entered the duty."""
+    is_outrun: bool = False
+    """Its copies do not gain on the app, even if that is slowed as far as it may be."""
 
 
 class Status(NamedTuple):

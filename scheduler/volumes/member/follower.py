@@ -8,6 +8,7 @@ The shell calls `advance` after every event, and at `deadline`.
 
 from __future__ import annotations
 
+from collections import deque
 from math import inf
 
 from mesh.errors import DamagedError, UpgradeNeeded
@@ -18,6 +19,7 @@ from scheduler.volumes.member.interfaces import Limits, Storage
 from scheduler.volumes.member.messages import (
     Ack,
     Append,
+    CopyAnswer,
     CopyPart,
     CopyStart,
     Diverged,
@@ -29,6 +31,8 @@ from scheduler.volumes.member.messages import (
     violation,
 )
 from scheduler.volumes.store import frames
+
+UNSENT_ANSWERS_MAX = 64
 
 
 class Follower:
@@ -52,6 +56,7 @@ class Follower:
         self._peer_id: str | None = None
         self._writer: int | None = None
         self._hello: Hello | None = None
+        self._answers: deque[CopyAnswer] = deque()
         self._is_following = self._is_copying = False
         self._told = 0  # the primary's committed position, which may be beyond this log
         self._sent_ack: Ack | None = None
@@ -121,6 +126,8 @@ class Follower:
         return True
 
     def next_message(self, peer_id: str, now: float) -> Message | None:
+        if self._answers:
+            return self._answers.popleft()
         if self._hello is not None:
             hello, self._hello = self._hello, None
             return hello
@@ -169,11 +176,18 @@ class Follower:
             self._is_copying, self._is_newer, self._copy_writer = True, False, self._writer
             self._storage.begin_copy(message.since)
         elif type(message) is CopyPart and self._is_copying and self._storage.is_receiving_copy:
-            self._storage.receive_copy(message.data)
+            self._take_part(message.data)
         elif type(message) is Diverged:
             self._is_newer = True
         else:
             raise violation(f"the primary sent {type(message).__name__} out of order")
+
+    def _take_part(self, data: bytes) -> None:
+        answer = self._storage.receive_copy(data)
+        if answer is not None:
+            self._answers.append(CopyAnswer(answer))
+        if len(self._answers) > UNSENT_ANSWERS_MAX:
+            raise violation(f"the primary sent over {UNSENT_ANSWERS_MAX} questions without reading an answer")
 
     def _answer(self, probe: Probe) -> None:
         messages.check_version(probe.version)

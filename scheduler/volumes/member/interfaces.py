@@ -42,7 +42,13 @@ class Limits(NamedTuple):
 
 
 class CopySource(Protocol):
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the next message needs an answer first."""
+
     def next_message(self) -> bytes | None: ...
+
+    def take_answer(self, answer: bytes) -> None: ...
 
     def close(self) -> None: ...
 
@@ -132,8 +138,8 @@ class Storage(Protocol):
     def begin_copy(self, since: int) -> None:
         """Prepare to receive a copy, and clear the note, because the copy replaces the log."""
 
-    def receive_copy(self, data: bytes) -> None:
-        """Take a part of the copy. The last one starts the installation."""
+    def receive_copy(self, data: bytes) -> bytes | None:
+        """Take a part of the copy, and return its answer if it has one. The last part starts the installation."""
 
     def abandon_copy(self) -> None:
         """Discard a copy that has not arrived completely, if there is one."""

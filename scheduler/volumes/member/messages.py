@@ -5,6 +5,7 @@
                              <-   Hello
     Start, Append...         ->                 if the primary's ring has the next frame
     CopyStart, CopyPart...   ->                 if not; another Probe follows
+                             <-   CopyAnswer    to each part that is a question
     Diverged                 ->                 if the follower has committed frames that the primary lacks
 
 `Heartbeat`, `Ack` and the messages of a repair may come at any time.
@@ -68,6 +69,10 @@ class CopyPart(NamedTuple):
     data: bytes
 
 
+class CopyAnswer(NamedTuple):
+    data: bytes
+
+
 class Diverged(NamedTuple):
     position: int
     """The follower's committed position, which is not in the primary's history."""
@@ -100,7 +105,18 @@ class ChunkReply(NamedTuple):
 
 
 type Message = (
-    Probe | Hello | Start | Append | CopyStart | CopyPart | Diverged | Heartbeat | Ack | ChunkRequest | ChunkReply
+    Probe
+    | Hello
+    | Start
+    | Append
+    | CopyStart
+    | CopyPart
+    | CopyAnswer
+    | Diverged
+    | Heartbeat
+    | Ack
+    | ChunkRequest
+    | ChunkReply
 )
 
 KINDS: tuple[Any, ...] = (
@@ -115,6 +131,7 @@ KINDS: tuple[Any, ...] = (
     Ack,
     ChunkRequest,
     ChunkReply,
+    CopyAnswer,
 )
 """A message names its kind by the index here, so only append."""
 

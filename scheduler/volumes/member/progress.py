@@ -17,6 +17,7 @@ from scheduler.volumes.member.interfaces import CopySource, Limits, Storage
 from scheduler.volumes.member.messages import (
     Ack,
     Append,
+    CopyAnswer,
     CopyPart,
     CopyStart,
     Diverged,
@@ -93,6 +94,8 @@ class Progress:
             self._take_ack(message, committed, now)
         elif type(message) is Hello and self.phase is Phase.PROBING:
             self._take_hello(message)
+        elif type(message) is CopyAnswer and self._copy is not None:
+            self._copy.take_answer(message.data)
         else:
             raise violation(f"a follower sent {type(message).__name__} while it was {self.phase.value}")
 
@@ -120,6 +123,7 @@ class Progress:
             is_caught_up=is_streaming and is_near,
             is_copying=self.phase in (Phase.AWAITING_COPY, Phase.COPYING),
             is_diverged=self.is_diverged,
+            is_outrun=self.throttle.has_given_up,
             synced=self.synced,
             copied_bytes=self._copied_bytes,
             round_trip_s=min(self._round_trips, default=0.0),
@@ -202,6 +206,8 @@ class Progress:
 
     def _next_from_copy(self) -> Message | None:
         assert self._copy is not None
+        if self._copy.is_waiting:
+            return None
         data = self._copy.next_message()
         if data is None:
             self._close_copy()

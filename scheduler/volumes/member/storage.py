@@ -219,13 +219,14 @@ class DiskStorage:
             self.store.require_whole_copy()
         self._receiver = CopyReceiver(self.store)
 
-    def receive_copy(self, data: bytes) -> None:
+    def receive_copy(self, data: bytes) -> bytes | None:
         assert self._receiver is not None
-        self._receiver.receive(data)
+        answer = self._receiver.receive(data)
         self._count_written(len(data))
         if self._receiver.is_received:
             self.is_installing = True
             self._flusher.prepare(self._receiver.flush, self._install_copy)
+        return answer
 
     def _install_copy(self) -> None:
         assert self._receiver is not None

@@ -15,7 +15,7 @@ class Throttle:
     """A token bucket that lets the app write a share of what the follower is sent.
 
     The share is halved for each copy that has not gained. However slow the follower is, the app may write one burst
-    after each pause of `PAUSE_S_MAX`.
+    after each pause of `PAUSE_S_MAX`. If no lower share could help, the app runs freely again.
     """
 
     def __init__(self, burst_bytes: int) -> None:
@@ -24,15 +24,19 @@ class Throttle:
 
     def reset(self) -> None:
         self.share = 1.0
+        self.has_given_up = False
         self.paused_until = inf
         self._previous_copy_bytes = 0
+        self._granted_bytes = 0  # by the bursts since that copy
         self._credit = float(self._burst)
 
     def repeat_copy(self, copied_bytes: int) -> None:
         """Note that a copy of this size did not suffice."""
         if self._previous_copy_bytes and copied_bytes > GAIN * self._previous_copy_bytes:
+            if self.share == SHARE_MIN or self._granted_bytes > copied_bytes:
+                self.has_given_up, self.paused_until = True, inf
             self.share = max(SHARE_MIN, self.share / 2)
-        self._previous_copy_bytes = copied_bytes
+        self._previous_copy_bytes, self._granted_bytes = copied_bytes, 0
 
     def sent(self, size: int) -> None:
         self._credit = min(self._burst, self._credit + size * self.share)
@@ -40,7 +44,7 @@ class Throttle:
             self.paused_until = inf
 
     def written(self, size: int, now: float) -> None:
-        if self.share < 1:
+        if self.share < 1 and not self.has_given_up:
             self._credit -= size
             if self._credit < 0:
                 self.paused_until = min(self.paused_until, now + PAUSE_S_MAX)
@@ -48,4 +52,5 @@ class Throttle:
     def is_pausing(self, now: float) -> bool:
         if now >= self.paused_until:
             self._credit, self.paused_until = self._burst, inf
+            self._granted_bytes += self._burst
         return self.paused_until != inf

@@ -46,6 +46,11 @@ def unpack(sums: bytes) -> list[int]:
     return list(_SUMS.unpack(sums.ljust(_SUMS.size, b"\0")))
 
 
+def block_count(sums: bytes) -> int:
+    """Return the number of a chunk's blocks up to the last one that is not zero."""
+    return -(-len(sums) * BLOCKS // _SUMS.size)
+
+
 def wrong_blocks(sums: bytes, data: bytes) -> set[int]:
     found = of_chunk(data)
     if found == sums:

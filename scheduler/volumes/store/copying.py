@@ -2,11 +2,14 @@
 
 meta.db is copied as of its last commit, the *base*. Chunks are copied as they are, so some are ahead of the base, like
 after a crash. The receiver is complete once it has the frames from the base to the sender's last one at the end.
-An interrupted copy leaves only such changes behind, so it can be repeated from the same position.
+An interrupted copy leaves only such changes behind, so it can be repeated from the same position. The sender first asks
+for the digests of the receiver's chunks, and leaves out those that equal its own.
 """
 
 from __future__ import annotations
 
+from _blake2 import blake2b  # hashlib would load OpenSSL
+from collections import deque
 from collections.abc import Iterator
 from typing import Any
 from zlib import crc32
@@ -16,7 +19,7 @@ import msgpack
 from mesh.errors import ProtocolError, UpgradeNeeded
 from mesh.loop.linux_calls import sync_file_system
 from scheduler.volumes.store import checksums, tables
-from scheduler.volumes.store.checksums import CHUNK_BYTES
+from scheduler.volumes.store.checksums import BLOCK_BYTES, CHUNK_BYTES
 from scheduler.volumes.store.data_files import SHARDS, inodes_in
 from scheduler.volumes.store.failures import failure
 from scheduler.volumes.store.frames import FrameId
@@ -28,7 +31,19 @@ from scheduler.volumes.store.tables import Row
 MESSAGE_BYTES_MAX = 2 << 20
 _SHARDS_PER_MESSAGE = 2
 _CHUNKS_PER_MESSAGE = 256
-_BEGIN, _ROWS, _PRUNE, _CHUNKS, _END = range(5)
+_QUESTIONS_MAX = 16
+"""Each covers about 1 MiB, and this many may be unanswered."""
+_DIGEST_BYTES = 16
+_BEGIN, _ROWS, _PRUNE, _QUESTION, _CHUNKS, _END = range(6)
+
+type _Key = tuple[int, int]
+"""An inode, and the number of one of its chunks."""
+
+
+def _digest(chunk: bytes) -> bytes:
+    """Return a digest that no app can make collide, unlike a CRC. Trailing zeros do not count, as in a data file."""
+    content = chunk.rstrip(b"\0")
+    return blake2b(content, digest_size=_DIGEST_BYTES).digest() if content else b""
 
 
 class CopySender:
@@ -45,12 +60,34 @@ class CopySender:
         self.base = self._snapshot.last_applied
         """The frame after which the receiver continues."""
         self._messages = self._all_messages()
+        self._unanswered: deque[list[_Key]] = deque()
+        self._answered: deque[list[tuple[_Key, bytes]]] = deque()
+        self._has_asked_all = False
 
     def close(self) -> None:
         self._snapshot.close()
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the next message needs an answer first."""
+        if self._answered or not self._unanswered:
+            return False
+        return self._has_asked_all or len(self._unanswered) == _QUESTIONS_MAX
+
+    def take_answer(self, answer: bytes) -> None:
+        """Take the next answer that `CopyReceiver.receive` has returned.
+
+        Raises:
+            ProtocolError: It is malformed, or no question is open.
+        """
+        try:
+            digests = msgpack.unpackb(answer)
+            self._answered.append(list(zip(self._unanswered.popleft(), digests, strict=True)))
+        except (ValueError, TypeError, IndexError) as error:
+            raise ProtocolError(f"cannot copy {self._store.path}", why=f"an answer does not fit: {error!r}") from error
+
     def next_message(self) -> bytes | None:
-        """Return the next message, or None after the last one.
+        """Return the next message, or None after the last one. The sender must not be waiting.
 
         Raises:
             DamagedError: meta.db is damaged. A damaged chunk is sent as such, and listed by both stores.
@@ -72,33 +109,52 @@ class CopySender:
         for shard in range(0, SHARDS, _SHARDS_PER_MESSAGE):
             yield _PRUNE, shard
         after = ()
-        while True:
-            chunks, last_key = self._changed_chunks(after)
-            if last_key is None:
-                break
-            yield _CHUNKS, self._store.is_exact, chunks
-            after = last_key
+        while self._answered or self._unanswered or not self._has_asked_all:
+            assert not self.is_waiting
+            self._store.content.save_checksums()
+            if self._answered:
+                yield _CHUNKS, self._store.is_exact, self._differing_chunks(self._answered.popleft())
+            else:
+                keys, after = self._changed_keys(after)
+                self._unanswered.append(keys)
+                self._has_asked_all = not after
+                yield _QUESTION, keys
         yield _END, self._store.content_end
 
-    def _changed_chunks(self, after: Row) -> tuple[list[Row], Row | None]:
-        """Return some changed chunks, each with its checksums if they do not match, and the last key examined."""
-        content = self._store.content
-        content.save_checksums()
-        chunks: list[Row] = []
-        last_key, size = None, 0
-        for row in content.meta.rows(tables.CHUNKS, after, tables.CHUNKS.rows_per_step):
-            inode, chunk, sums, position, _ = content.meta.check(row)
-            last_key = (inode, chunk)
+    def _changed_keys(self, after: Row) -> tuple[list[_Key], Row]:
+        """Return some changed chunks, and the last key examined. That is empty at the end of the table."""
+        meta = self._store.meta
+        rows = meta.rows(tables.CHUNKS, after, _CHUNKS_PER_MESSAGE)
+        keys, size = [], 0
+        for inode, chunk, sums, position, _ in map(meta.check, rows):
             if position > self._since:
-                data = content.read_chunk(inode, chunk)
-                matches = checksums.of_chunk(data) == sums
-                if not matches and self._store.is_exact:  # otherwise it may be ahead of its checksums
-                    content.note_damage(inode, chunk)
-                chunks.append((inode, chunk, data, None if matches else sums))
-                size += len(data)
-                if size >= tables.STEP_BYTES or len(chunks) == _CHUNKS_PER_MESSAGE:
-                    break
-        return chunks, last_key
+                keys.append((inode, chunk))
+                size += checksums.block_count(sums) * BLOCK_BYTES
+                if size >= tables.STEP_BYTES:
+                    return keys, (inode, chunk)
+        return keys, rows[-1][:2] if rows else ()
+
+    def _differing_chunks(self, digests: list[tuple[_Key, bytes]]) -> list[Row]:
+        """Return the chunks that have another digest here, each with its checksums if they do not match."""
+        content = self._store.content
+        chunks: list[Row] = []
+        size = 0
+        for index, (key, digest) in enumerate(digests):
+            if size >= tables.STEP_BYTES:  # they have grown since the question
+                self._answered.appendleft(digests[index:])
+                break
+            sums = content.sums(*key)
+            if sums is None:  # a frame after the base discards it
+                continue
+            data = content.read_chunk(*key)
+            size += len(data)
+            if checksums.of_chunk(data) != sums:
+                if self._store.is_exact:  # otherwise it may be ahead of its checksums
+                    content.note_damage(*key)
+                chunks.append((*key, data, sums))
+            elif not digest or digest != _digest(data):
+                chunks.append((*key, data, None))
+        return chunks
 
 
 class CopyReceiver:
@@ -123,8 +179,8 @@ class CopyReceiver:
             self._meta = None
             (self._store.path / NEW_META).unlink(missing_ok=True)
 
-    def receive(self, message: bytes) -> None:
-        """Write one message to the store.
+    def receive(self, message: bytes) -> bytes | None:
+        """Write one message to the store, and return the answer for the sender if it is a question.
 
         Raises:
             ProtocolError: It is damaged or out of order, or the copy was made for another store.
@@ -133,7 +189,7 @@ class CopyReceiver:
         if len(message) > MESSAGE_BYTES_MAX or message[:4] != crc32(body).to_bytes(4):
             raise self._invalid("a message is too large, or has a wrong checksum")
         try:
-            self._handle(*msgpack.unpackb(body, use_list=False))
+            return self._handle(*msgpack.unpackb(body, use_list=False))
         except (ValueError, TypeError, KeyError) as error:
             raise self._invalid(f"a message is malformed: {error!r}") from error
         except OSError as error:
@@ -142,7 +198,7 @@ class CopyReceiver:
     def _invalid(self, why: str) -> ProtocolError:
         return ProtocolError(f"cannot copy to {self._store.path}", why=why)
 
-    def _handle(self, kind: int, *fields: Any) -> None:
+    def _handle(self, kind: int, *fields: Any) -> bytes | None:
         if self.is_received or (kind == _BEGIN) != (self._meta is None):
             raise self._invalid("a message is out of order")
         if self._meta is None:
@@ -153,6 +209,9 @@ class CopyReceiver:
             for shard in range(fields[0], fields[0] + _SHARDS_PER_MESSAGE):
                 for inode in inodes_in(self._store.content.files.folder, shard):
                     self._prune(self._meta, inode)
+        elif kind == _QUESTION:
+            answer: bytes = msgpack.packb([_digest(self._store.content.read_chunk(*key)) for key in fields[0]])
+            return answer
         elif kind == _CHUNKS:
             is_exact, chunks = fields
             for inode, chunk, data, sums in chunks:
@@ -164,6 +223,7 @@ class CopyReceiver:
             self.is_received = True
         else:
             raise self._invalid(f"a message has the unknown kind {kind}")
+        return None
 
     def _begin(self, version: int, group: str, since: int, epoch: int, position: int) -> None:
         store = self._store

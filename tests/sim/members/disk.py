@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
+from hashlib import blake2b
 
 import msgpack
 
@@ -18,6 +19,8 @@ RING_BYTES = 16_000
 LIMITS = Limits(
     frame_bytes=400,
     uncommitted_bytes=2000,
+    batch_interval_s=0.1,
+    batch_bytes=800,
     note_delay_s=0.2,
     silence_s=2.0,
     checkpoint_s=1.0,
@@ -261,11 +264,14 @@ class Storage:
             self.incoming = Meta(FrameId(*fields[0]), [Term(*each) for each in fields[1]], fields[2])
             for inode in files.keys() - fields[2].keys():
                 del files[inode]
+        elif kind == "question":
+            return msgpack.packb([digest(files.get(inode)) for inode in fields[0]])
         elif kind == "file":
             files[fields[0]] = fields[1]
         else:
             self.is_installing = True
             self._later(5 * self.world.flush_seconds(), lambda: self._install(fields[0]))
+        return None
 
     def _install(self, end):
         platter = self.platter
@@ -284,18 +290,29 @@ def add_term(terms, header):
         terms.append(Term(header.position, header.epoch, header.writer))
 
 
+def digest(content):
+    return content and blake2b(content, digest_size=6).digest()
+
+
 class CopySource:
-    """Sends the metadata of the last checkpoint, and then each changed file as it is at that moment."""
+    """Sends the metadata of the last checkpoint, and then each changed file that the receiver lacks at that moment."""
 
     def __init__(self, storage, since):
         self._storage, self._messages = storage, self._all_messages(storage, since if since > 0 else WHOLE)
+        self.is_waiting, self._digests = False, None
         storage.open_copies += 1
+
+    def take_answer(self, answer):
+        self.is_waiting, self._digests = False, msgpack.unpackb(answer)
 
     def _all_messages(self, storage, since):
         base = storage.committed_meta
         yield "meta", base.applied, base.terms, base.changed_at
-        for inode, position in base.changed_at.items():
-            if max(position, storage.meta.changed_at[inode]) > since:
+        changed = [inode for inode, at in base.changed_at.items() if max(at, storage.meta.changed_at[inode]) > since]
+        self.is_waiting = True
+        yield "question", changed
+        for inode, theirs in zip(changed, self._digests, strict=True):
+            if theirs != digest(storage.platter.files[inode]):
                 yield "file", inode, storage.platter.files[inode]
         yield "end", max(storage.applied, storage.ahead_through)
 

@@ -109,6 +109,10 @@ def test_unsuitable_nodes_open_an_alert_only_if_the_manifest_states_replication(
     assert "has no room" in no_room.summary and "`replicate: false`" in no_room.hint
 
 
+def test_a_member_that_cannot_catch_up_is_named():
+    assert "notes on n-c cannot catch up" in health_of(stores={"a": {"outrun": (C.id,)}}).slow_link()
+
+
 def test_only_the_nearest_standby_decides_whether_the_link_is_slow():
     def warning(*times):
         return health_of(nodes={"a": {"round_trips_ms": tuple(zip("bc", times, strict=True))}}).slow_link()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import stat
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from scheduler.volumes.store import frames, tables
@@ -159,12 +160,21 @@ def follow(follower: Store, primary: Store) -> None:
         replay(follower)
 
 
+def transfer(sender: CopySender, receiver: CopyReceiver) -> Iterator[bytes]:
+    """Pass on and yield each message. An answer arrives only when the sender waits for it."""
+    answers: deque[bytes] = deque()
+    while (message := sender.next_message()) is not None:
+        if (answer := receiver.receive(message)) is not None:
+            answers.append(answer)
+        yield message
+        if sender.is_waiting:
+            sender.take_answer(answers.popleft())
+
+
 def copy(source: Store, target: Store) -> int:
     """Bring a store up to date by a copy, and return the bytes of its messages."""
-    sender, receiver, size = CopySender(source, target.copy_since), CopyReceiver(target), 0
-    while (message := sender.next_message()) is not None:
-        receiver.receive(message)
-        size += len(message)
+    receiver = CopyReceiver(target)
+    size = sum(map(len, transfer(CopySender(source, target.copy_since), receiver)))
     receiver.flush()
     receiver.finish()
     follow(target, source)

@@ -28,6 +28,7 @@ from tests.unit.volume_store.model import (
     new_file,
     new_store,
     scrubbed,
+    transfer,
 )
 
 pytestmark = pytest.mark.usefixtures("no_syncs")
@@ -59,9 +60,14 @@ def data_file(store: Store, inode: int) -> Path:
     return Path(path_of(store.path / "data", inode))
 
 
-def messages(store: Store, since: int) -> list[bytes]:
+def first_messages(store: Store, since: int) -> tuple[bytes, bytes]:
     with closing(CopySender(store, since)) as sender:
-        return list(iter(sender.next_message, None))
+        return sender.next_message(), sender.next_message()
+
+
+def send_all(source: Store, receiver: CopyReceiver) -> list[bytes]:
+    with closing(CopySender(source, -1)) as sender:
+        return list(transfer(sender, receiver))
 
 
 def compare(primary: Store, follower: Store) -> str:
@@ -93,8 +99,7 @@ def test_a_store_is_incomplete_until_it_has_the_frames_of_its_copy(primary: Stor
         append(empty, [])
     commit(primary, [Write(3, 0, b"more")])
     receiver = CopyReceiver(empty)
-    for message in messages(primary, empty.copy_since):
-        receiver.receive(message)
+    send_all(primary, receiver)
     receiver.flush()
     receiver.finish()
     empty.close()
@@ -105,8 +110,8 @@ def test_a_store_is_incomplete_until_it_has_the_frames_of_its_copy(primary: Stor
 
 
 def test_a_damaged_misplaced_or_insufficient_copy_is_refused(primary: Store, empty: Store) -> None:
-    begin, rows, *_ = messages(primary, -1)
-    for wrong in (rows, begin[:-1], messages(primary, 1)[0], b""):
+    begin, rows = first_messages(primary, -1)
+    for wrong in (rows, begin[:-1], first_messages(primary, 1)[0], b""):
         with closing(CopyReceiver(empty)) as receiver, pytest.raises(ProtocolError):
             receiver.receive(wrong)
 
@@ -115,7 +120,38 @@ def test_messages_are_bounded(primary: Store, empty: Store) -> None:
     for number in range(40):
         commit(primary, [SetXattr(2, b"user.%d" % number, bytes(64 << 10)), Write(2, number << 16, DATA[:65536])])
     primary.checkpoint()
-    assert max(map(len, messages(primary, -1))) < copying.MESSAGE_BYTES_MAX
+    with closing(CopyReceiver(empty)) as receiver:
+        assert max(map(len, send_all(primary, receiver))) < copying.MESSAGE_BYTES_MAX
+
+
+def test_messages_are_bounded_if_chunks_grow_after_their_question(primary: Store, empty: Store) -> None:
+    commit(primary, [Write(2, number << 16, b"x") for number in range(8, 60)])
+    primary.checkpoint()
+    with closing(CopySender(primary, -1)) as sender, closing(CopyReceiver(empty)) as receiver:
+        for message in transfer(sender, receiver):
+            assert len(message) < copying.MESSAGE_BYTES_MAX
+            if sender.is_waiting:
+                for number in range(8, 60):
+                    commit(primary, [Write(2, number << 16, DATA[:CHUNK_BYTES])])
+    assert data_file(empty, 2).read_bytes() == data_file(primary, 2).read_bytes()
+
+
+def test_a_repeated_copy_leaves_out_the_chunks_that_have_arrived(primary: Store, empty: Store) -> None:
+    with closing(CopyReceiver(empty)) as receiver:
+        send_all(primary, receiver)
+    empty.close()
+    commit(primary, [Write(2, 0, b"changed")])
+    primary.checkpoint()
+    flip(data_file(empty, 2), 5 * CHUNK_BYTES)
+    with closing(Store.open(empty.path, GROUP)) as again:
+        assert again.needs_copy
+        assert 2 * CHUNK_BYTES < copy(primary, again) < 2 * CHUNK_BYTES + 3000
+        assert again.read(2, 0, len(DATA)) == b"changed" + DATA[7:]
+
+
+def test_an_answer_without_a_question_is_refused(primary: Store) -> None:
+    with closing(CopySender(primary, -1)) as sender, pytest.raises(ProtocolError):
+        sender.take_answer(b"\x90")
 
 
 def test_a_scrub_finds_damage_that_a_write_nearby_does_not_hide(primary: Store, follower: Store) -> None:
@@ -184,7 +220,7 @@ def test_a_copy_keeps_the_receivers_good_block(primary: Store, follower: Store) 
 def test_a_damaged_row_is_neither_used_nor_copied(primary: Store, empty: Store) -> None:
     primary.meta.query("UPDATE inodes SET size = 1 WHERE number = 2")
     primary.checkpoint()
-    for action in (lambda: primary.meta.inode(2), lambda: scrubbed(primary), lambda: messages(primary, -1)):
+    for action in (lambda: primary.meta.inode(2), lambda: scrubbed(primary), lambda: first_messages(primary, -1)):
         with pytest.raises(DamagedError):
             action()
 

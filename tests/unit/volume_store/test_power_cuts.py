@@ -23,7 +23,7 @@ from scheduler.volumes.store.meta import Meta
 from scheduler.volumes.store.scrub import Comparer
 from scheduler.volumes.store.store import META, Checkpoint, Store
 from tests.unit.volume_store.disk import Disk, PowerCut
-from tests.unit.volume_store.model import GROUP, Model, append, new_store, replay
+from tests.unit.volume_store.model import GROUP, Model, append, new_store, replay, transfer
 
 
 class Run:
@@ -195,8 +195,7 @@ class Run:
         sender, receiver = CopySender(self.primary, self.follower.copy_since), CopyReceiver(self.follower)
         self.checkpoint = None
         with closing(sender), closing(receiver):
-            while (message := sender.next_message()) is not None:
-                receiver.receive(message)
+            for _ in transfer(sender, receiver):
                 if self.rng.random() < 0.2:
                     self.write()
                     self.disk.observe()

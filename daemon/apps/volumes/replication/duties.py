@@ -54,4 +54,5 @@ def report_of(app: str, status: Status, previous: Status) -> StoreReport:
         stalled=stalled_followers(status, previous),
         damaged=(status.member_id,) if status.damage else (),
         problem=status.damage,
+        outrun=tuple(each.id for each in status.followers if each.is_outrun),
     )

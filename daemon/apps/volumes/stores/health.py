@@ -301,7 +301,12 @@ class Health:
                 yield member, f"is failing: {report.problem}"
 
     def slow_link(self) -> str:
-        """Warn if even the nearest standby is far from the primary, or return ""."""
+        """Warn if a member cannot catch up, or even the nearest standby is far from the primary, or return ""."""
+        if outrun := [each for each in self.group.members if each.id in self.report(self.group.primary).outrun]:
+            return (
+                f"the copy of the volumes of {self.record.app} on {self.name(outrun[0])} cannot catch up, because the "
+                "app writes faster than that node receives; check its link and its disk"
+            )
         times = [(time, self.name(each)) for each in self.streaming if (time := self.round_trip_ms(each)) is not None]
         if not times or len(times) < len(self.streaming) or min(times)[0] <= ROUND_TRIP_MS_MAX:
             return ""

@@ -19,7 +19,7 @@ from scheduler.volumes.filesystem.inode_set import InodeSet
 from scheduler.volumes.filesystem.lookup_counts import LookupCounts
 from scheduler.volumes.filesystem.space import FILE_BYTES, RESERVE_BYTES, Space
 from scheduler.volumes.filesystem.working_copy import WorkingCopy
-from scheduler.volumes.store.changes import Inode, RemoveName, RemoveXattr, SetName, SetXattr
+from scheduler.volumes.store.changes import Inode, RemoveName, RemoveXattr, SetName, SetXattr, new_inode
 
 NAME_BYTES_MAX = 255
 LINKS_MAX = 65_000
@@ -85,7 +85,7 @@ class Files:
     def lookup(self, parent: int, name: bytes) -> Inode | None:
         if len(name) > NAME_BYTES_MAX:
             raise Refusal(errno.ENAMETOOLONG)
-        number = self._meta.lookup(parent, name)
+        number = self._copy.lookup(parent, name)
         return None if number is None else self._copy.inode(number)
 
     def _existing(self, parent: int, name: bytes) -> Inode:
@@ -125,7 +125,7 @@ class Files:
                 mode |= S_ISGID
         parent = directory.number if S_ISDIR(mode) else 0
         number, now = self._meta.allocate_inode(), time_ns()
-        inode = Inode(number, mode, owner, group, links, len(target), device, now, now, now, parent, target)
+        inode = new_inode((number, mode, owner, group, links, len(target), device, now, now, now, parent, target))
         self._copy.set_inode(inode)
         return inode
 
@@ -204,7 +204,9 @@ class Files:
     def _touch_directory(self, directory: Inode, now: int, subdirectories_gained: int = 0) -> None:
         number, mode, owner, group, links, size, device, accessed, _, _, parent, _ = directory
         links = max(2, links + subdirectories_gained)
-        self._copy.set_inode(Inode(number, mode, owner, group, links, size, device, accessed, now, now, parent))
+        self._copy.set_inode(
+            new_inode((number, mode, owner, group, links, size, device, accessed, now, now, parent, b""))
+        )
 
     # References.
 
@@ -242,7 +244,7 @@ class Files:
         self._claim(needed, RESERVE_BYTES // 2 if is_mapped else 0)
         size, now = max(size, offset + length), time_ns()
         self._copy.write(number, offset, data)
-        self._copy.set_inode(Inode(number, mode, owner, group, links, size, device, accessed, now, now))
+        self._copy.set_inode(new_inode((number, mode, owner, group, links, size, device, accessed, now, now, 0, b"")))
 
     def allocate(self, number: int, offset: int, length: int, *, keeps_size: bool) -> None:
         """Extend a file if the disk has room for it now. Nothing is reserved."""
@@ -278,7 +280,7 @@ class Files:
             accessed = wanted.accessed
         if wanted.modified is not None:
             modified = wanted.modified
-        inode = Inode(number, mode, owner, group, links, size, device, accessed, modified, now, parent, target)
+        inode = new_inode((number, mode, owner, group, links, size, device, accessed, modified, now, parent, target))
         self._copy.set_inode(inode)
         return inode
 

@@ -21,6 +21,9 @@ class Owners(NamedTuple):
         count = self.count
         return self.first_id + (owner if owner < count else 0), self.first_gid + (group if group < count else 0)
 
+    def stored(self, uid: int, gid: int) -> tuple[int, int]:
+        return self.stored_owner(uid), self.stored_group(gid)
+
     def stored_owner(self, uid: int) -> int:
         """Return the number to store for a uid. An id outside the range, such as a root daemon's, becomes 0."""
         owner = uid - self.first_id

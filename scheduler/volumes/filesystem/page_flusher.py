@@ -26,7 +26,7 @@ class PageFlusher:
         self._mount_point = mount_point
         self._is_detached = threading.Event()
         self._wake = threading.Event()
-        self._is_needed = False
+        self.is_enabled = False
         self._is_finishing = False
         self._is_cancelled = False
         self.is_finished = False
@@ -39,9 +39,8 @@ class PageFlusher:
 
     def enable(self) -> None:
         """Begin the periodic flushes. No page can be dirty before the kernel has read or written one."""
-        if not self._is_needed:
-            self._is_needed = True
-            self._wake.set()
+        self.is_enabled = True
+        self._wake.set()
 
     def finish(self) -> None:
         """Flush once more. The thread then sets `is_finished`, and sends a request that wakes the server."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import mmap
 from collections.abc import Callable
+from functools import lru_cache
 from stat import S_IFDIR, S_IFLNK, S_ISDIR, S_ISGID, S_ISUID
 from time import time_ns
 
@@ -24,6 +25,7 @@ WRITE_BYTES_MAX = 1 << 20
 BACKGROUND_REQUESTS_MAX = 12
 CACHE_SECONDS = 1 << 24
 """The kernel may keep names and attributes for months, because every change passes through it."""
+OWNERS_CACHED = 64
 
 FEATURES = (
     wire.BIG_WRITES
@@ -59,6 +61,8 @@ class Requests:
         self._copy = copy
         self._space = space
         self._owners = owners
+        self._shown = lru_cache(OWNERS_CACHED)(owners.shown)
+        self._stored = lru_cache(OWNERS_CACHED)(owners.stored)
         self._invalidate = invalidate
         self.caller = (0, 0)
         """The uid and gid of the current request, if it is a changing one."""
@@ -102,7 +106,7 @@ class Requests:
         if size > UNCOMMITTED_BYTES_MAX:
             allocated = min(size, self._copy.stored_bytes(number) + UNCOMMITTED_BYTES_MAX)
         sectors = (allocated + BLOCK_BYTES - 1) // BLOCK_BYTES * (BLOCK_BYTES // 512)
-        uid, gid = self._owners.shown(owner, group)
+        uid, gid = self._shown(owner, group)
         return wire.ATTRIBUTES.pack(
             number, size, sectors,
             accessed // SECOND, modified // SECOND, changed // SECOND,
@@ -116,8 +120,8 @@ class Requests:
         return wire.ENTRY_OUT.pack(inode.number, CACHE_SECONDS, CACHE_SECONDS) + self._attributes(inode)
 
     def _new_file(self, mode: int, device: int = 0, target: bytes = b"") -> NewFile:
-        uid, gid = self.caller
-        return NewFile(mode, self._owners.stored_owner(uid), self._owners.stored_group(gid), device, target)
+        owner, group = self._stored(*self.caller)
+        return NewFile(mode, owner, group, device, target)
 
     # Requests without an answer.
 

@@ -98,23 +98,22 @@ class FileSystem:
 
     def serve(self) -> None:
         """Handle requests for a few milliseconds at most, or until a frame is full."""
+        device, buffer, copy, poll = self._device, self._buffer, self._copy, self._poller.poll
         deadline = monotonic() + SERVE_SECONDS_MAX
-        while self._serve_one() and self._copy.pending_bytes < FRAME_BYTES and self.is_reading:
+        while True:
+            try:
+                size = os.readinto(device, buffer)
+            except BlockingIOError:
+                break
+            except OSError as error:
+                raise MountLostError(f"cannot read the mount's requests: {error.strerror}") from error
+            self._dispatch(buffer[:size])
+            if copy.pending_bytes >= FRAME_BYTES or self._parked_bytes >= PARKED_BYTES_MAX or monotonic() > deadline:
+                break
             # A program's next request usually follows at once, and a turn of the caller's loop costs more than it does.
-            wait_ms = 0 if self._waiter_count or self._parked else LINGER_MS
-            if monotonic() > deadline or not self._poller.poll(wait_ms):
+            if not poll(0 if self._waiter_count or self._parked else LINGER_MS):
                 break
         self._continue()
-
-    def _serve_one(self) -> bool:
-        try:
-            size = os.readinto(self._device, self._buffer)
-        except BlockingIOError:
-            return False
-        except OSError as error:
-            raise MountLostError(f"cannot read the mount's requests: {error.strerror}") from error
-        self._dispatch(self._buffer[:size])
-        return True
 
     def take_changes(self, position: int) -> list[Change]:
         """Return the whole operations since the last call, which must become the frame at `position`."""
@@ -122,14 +121,20 @@ class FileSystem:
         self._waiters = []
         return self._copy.take_changes(position)
 
-    def committed(self, position: int) -> None:
-        """Answer the requests that waited for the frames up to `position`. The store must have applied them."""
-        while self._frames and self._frames[0].position <= position:
-            frame = self._frames.popleft()
-            self._space.release(frame.claimed_bytes)
+    def answer_waiters(self, position: int) -> None:
+        """Answer the requests that waited for the frames up to `position`, which are committed."""
+        for frame in self._frames:
+            if frame.position > position:
+                break
             self._waiter_count -= len(frame.waiters)
             for unique in frame.waiters:
                 self._answer(unique)
+            frame.waiters.clear()
+
+    def committed(self, position: int) -> None:
+        """Free the frames up to `position`, which the store has applied. It must follow `answer_waiters` at once."""
+        while self._frames and self._frames[0].position <= position:
+            self._space.release(self._frames.popleft().claimed_bytes)
         self._copy.committed(position)
         self._continue()
 
@@ -169,7 +174,7 @@ class FileSystem:
     def _dispatch(self, request: memoryview, *, was_parked: bool = False) -> None:
         opcode, unique, node, uid, gid = wire.IN_HEADER.unpack_from(request)
         body, requests = request[wire.IN_HEADER.size :], self._requests
-        if opcode == wire.READ or opcode == wire.WRITE:
+        if not self._flusher.is_enabled and opcode in (wire.READ, wire.WRITE):
             self._flusher.enable()
         if handler := requests.reading.get(opcode):
             self._run(handler, unique, node, body)

@@ -44,6 +44,8 @@ class WorkingCopy:
         self._content = PendingContent()
         self._content_inodes: list[int] = []  # one for each write and truncation in `_changes`
         self._uncommitted: deque[tuple[int, list[int]]] = deque()  # those lists, after the positions of their frames
+        self._checked_block = (0, 0)  # since the last frame
+        self._absent_name = (0, b"")
         self.pending_bytes = 0
         """The size of the next frame at most. It grows with every change."""
 
@@ -60,6 +62,15 @@ class WorkingCopy:
         self._cached[number] = inode
         return inode
 
+    def lookup(self, parent: int, name: bytes) -> int | None:
+        """Return a name's inode. The kernel looks a name up before it creates it, so the last miss is remembered."""
+        if (parent, name) == self._absent_name:
+            return None
+        number = self.meta.lookup(parent, name)
+        if number is None:
+            self._absent_name = (parent, name)
+        return number
+
     def read(self, number: int, offset: int, size: int) -> bytes | bytearray:
         """Return exactly `size` bytes of a file."""
         committed = self._store.read(number, offset, size)
@@ -72,8 +83,10 @@ class WorkingCopy:
 
     def check_block(self, number: int, offset: int) -> None:
         """Raise DamagedError if an offset is inside a damaged block. After a change there, no repair would fit."""
-        if offset % BLOCK_BYTES:
+        block, within = divmod(offset, BLOCK_BYTES)
+        if within and (number, block) != self._checked_block:
             self._store.read(number, offset, 1)
+            self._checked_block = (number, block)
 
     def stored_bytes(self, number: int) -> int:
         """Return the disk space of a file's committed content."""
@@ -87,6 +100,7 @@ class WorkingCopy:
         self.pending_bytes += CHANGE_BYTES + len(inode.target)
 
     def change_name(self, change: SetName | RemoveName | RemoveXattr) -> None:
+        self._absent_name = (0, b"")
         self._add_metadata(change, len(change.name))
 
     def set_xattr(self, change: SetXattr) -> None:
@@ -124,15 +138,14 @@ class WorkingCopy:
     def take_changes(self, position: int) -> list[Change]:
         """Return the changes since the last call, which become the frame at `position`."""
         changes, inodes = self._changes, self._changed_inodes
-        for inode in inodes.values():
-            self.meta.apply(inode)
+        self.meta.set_inodes(inodes)
         changes += inodes.values()
         self._cached.update(inodes)
         if len(self._cached) > CACHED_INODES_MAX:
             self._cached.clear()
         self._uncommitted.append((position, self._content_inodes))
         self._changes, self._changed_inodes, self._content_inodes = [], {}, []
-        self.pending_bytes = 0
+        self.pending_bytes, self._checked_block = 0, (0, 0)
         return changes
 
     def committed(self, position: int) -> None:

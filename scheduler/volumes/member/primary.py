@@ -213,6 +213,8 @@ class Primary:
             if budget <= 0:
                 return
             budget -= storage.apply_next()
+        if self._files is not None:
+            self._files.answer_waiters(self.committed)  # the app goes on while the store is written
         while storage.applied < self.committed:
             frame = self._uncommitted.popleft()
             self._uncommitted_bytes -= frame.size
@@ -255,7 +257,9 @@ class Primary:
 
     def _must_wait(self, now: float) -> bool:
         limits = self._limits
-        is_throttled = any([each.throttle.is_pausing(now) for each in self.followers.values()])  # noqa: C419 - asks all
+        is_throttled = False
+        for follower in self.followers.values():
+            is_throttled |= follower.throttle.is_pausing(now)
         if is_throttled or self._is_draining or self._is_sealed or self.duty.is_cut_off:
             return True
         if self._uncommitted and now >= self._uncommitted[0].cut_at + limits.uncommitted_s:

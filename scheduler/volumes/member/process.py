@@ -113,6 +113,8 @@ class Process:
             now = boottime()
             self._step(now)
             has_synced = self._storage.dispatch()  # after the frames were sent, so that both disks work at once
+            if has_synced and self._primary is None:
+                self._use_links(Link.send, now)  # the acknowledgement must not wait until frames are applied
             deadline = now if has_synced else self._deadline(now)
 
     def _step(self, now: float) -> None:

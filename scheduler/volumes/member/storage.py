@@ -82,6 +82,7 @@ class DiskStorage:
         self.noted, self.is_noting = self._note.read(), False
         self.is_syncing = self.is_checkpointing = self.is_installing = self.is_full = False
         self._receiver: CopyReceiver | None = None
+        self._recent = (FrameId(0, 0), b"")  # the last small frame, which a commit then need not read back
         self._unchecked_bytes = 0
         self.sync_started_at = 0.0
         self._read_durable_state()
@@ -148,8 +149,13 @@ class DiskStorage:
 
     def append(self, frame: bytes) -> None:
         self._ring.append(frame)
+        if len(frame) <= QUICK_SYNC_BYTES:
+            self._recent = (self._ring.last, frame)
 
     def read(self, position: int) -> bytes:
+        recent_id, frame = self._recent
+        if recent_id.position == position and recent_id is self._ring.last:
+            return frame
         return self._ring.read(position)
 
     def truncate(self, position: int) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 ROOT = 1
@@ -32,6 +34,10 @@ class Inode(NamedTuple):
     """Of a directory; the root is its own parent."""
     target: bytes = b""
     """Of a symbolic link."""
+
+
+new_inode: Callable[[tuple[int | bytes, ...]], Inode] = partial(tuple.__new__, Inode)
+"""Makes an inode from all its fields, in half the time of the constructor."""
 
 
 class SetName(NamedTuple):

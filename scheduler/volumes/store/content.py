@@ -24,6 +24,7 @@ class Content:
         self.damaged: set[tuple[int, int]] = set()
         """Inodes and numbers of chunks that were found damaged. Further ones are listed after these are repaired."""
         self._changed: dict[tuple[int, int], list[int]] = {}  # the checksums that are not in meta.db yet
+        self._highest_saved_inode: int = meta.query("SELECT max(inode) FROM chunks")[0][0] or 0
 
     def read(self, inode: int, offset: int, size: int) -> bytes:
         """Return up to `size` bytes; the rest are zeros.
@@ -50,7 +51,6 @@ class Content:
     def write(self, inode: int, offset: int, data: bytes) -> None:
         if not data:
             return
-        self.files.create(inode)
         view, done = memoryview(data), 0
         while done < len(data):
             chunk, within = divmod(offset + done, CHUNK_BYTES)
@@ -62,7 +62,8 @@ class Content:
 
     def _sum_write(self, inode: int, chunk: int, offset: int, data: memoryview) -> None:
         """Update a chunk's checksums for data that is about to be written at an offset in it."""
-        if len(data) == CHUNK_BYTES:
+        is_hole = self.is_exact and inode > self._highest_saved_inode and (inode, chunk) not in self._changed
+        if offset == 0 and (is_hole or len(data) == CHUNK_BYTES):
             self._changed[inode, chunk] = checksums.of_blocks(data, BLOCKS)
             return
         sums = self._changing_sums(inode, chunk)
@@ -131,6 +132,7 @@ class Content:
         if self._changed:
             rows = [(*key, checksums.pack(sums), self.position) for key, sums in self._changed.items()]
             self.meta.put_rows(tables.CHUNKS, tuple(map(tables.with_checksum, rows)))
+            self._highest_saved_inode = max(self._highest_saved_inode, max(self._changed)[0])
             self._changed.clear()
 
     def sums(self, inode: int, chunk: int) -> bytes | None:

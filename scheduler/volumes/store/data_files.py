@@ -118,13 +118,6 @@ class DataFiles:
         except OSError as error:
             raise failure(f"cannot read {path_of(self.folder, inode)}", error) from error
 
-    def create(self, inode: int) -> None:
-        """Open a file that will be read and written, which is cheaper than a read that finds none."""
-        try:
-            self._created(inode)
-        except OSError as error:
-            raise failure(f"cannot write {path_of(self.folder, inode)}", error) from error
-
     def write(self, inode: int, offset: int, data: bytes) -> None:
         self.mark_unsynced(inode)
         try:

@@ -70,6 +70,7 @@ class Meta:
         self.last_applied = START
         """The last frame that was applied before the last commit."""
         self._next_inode, self._next_cookie = ROOT + 1, FIRST_COOKIE
+        self._has_xattrs: bool | None = None
         if is_new:
             for statement in tables.SCHEMA.split(";"):
                 self.query(statement)
@@ -117,6 +118,10 @@ class Meta:
         return bool(self.query("SELECT 1 FROM names WHERE parent = ? LIMIT 1", (parent,)))
 
     def xattr(self, inode: int, name: bytes) -> bytes | None:
+        if self._has_xattrs is None:
+            self._has_xattrs = bool(self.query("SELECT 1 FROM xattrs LIMIT 1"))
+        if not self._has_xattrs:  # the kernel asks for a file's capabilities before most writes
+            return None
         row = self.checked_row("SELECT * FROM xattrs WHERE inode = ? AND name = ?", (inode, name))
         return None if row is None else row[2]
 
@@ -154,8 +159,15 @@ class Meta:
             self._next_inode = max(self._next_inode, change.inode + 1)
         elif type(change) is SetXattr:
             self.put(tables.XATTRS, change)
+            self._has_xattrs = True
         elif type(change) is RemoveXattr:
             self.query("DELETE FROM xattrs WHERE inode = ? AND name = ?", change)
+
+    def set_inodes(self, inodes: dict[int, Inode]) -> None:
+        """Apply the inodes of a frame, by their numbers, in one statement."""
+        if inodes:
+            self.put_rows(tables.INODES, tuple(map(with_checksum, inodes.values())))
+            self._next_inode = max(self._next_inode, max(inodes) + 1)
 
     def _set_name(self, change: SetName) -> None:
         row = with_checksum((*change, self._next_cookie))

@@ -137,9 +137,10 @@ class Ring:
 
     def bytes_after(self, position: int) -> int:
         """Return how much of the ring the later frames take; more than its capacity if some are gone."""
-        if position + 1 < self._first_indexed():
+        count, offsets = self.last.position - position, self._offsets
+        if count >= len(offsets):
             return self.capacity + 1
-        return self._offsets[-1] - self._offset_of(min(position, self.last.position) + 1)
+        return offsets[-1] - offsets[-1 - count] if count > 0 else 0
 
     def append(self, frame: bytes) -> None:
         """Write a verified frame, without syncing it.

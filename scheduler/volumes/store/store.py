@@ -210,26 +210,34 @@ class Store:
         assert position <= self.ring.synced and not self.needs_copy, "a replay must find every applied frame"
         if changes is None:
             changes = frames.changes_of(self.ring.read(position))
-        content = self.content
-        content.position, content.is_exact = position, self.is_exact
+        self.content.position, self.content.is_exact = position, self.is_exact
+        if not has_metadata:
+            self._apply_metadata(changes)
         for change in changes:
             if type(change) is Write:
-                content.write(*change)
+                self.content.write(*change)
             elif type(change) is SetLength:
-                content.set_length(*change)
-            elif type(change) is Comparison:
-                if not has_metadata:
-                    self._compare(change)
-            else:
-                if not has_metadata:
-                    self.meta.apply(change)
-                if type(change) is DropInode:
-                    content.drop(change.inode)
+                self.content.set_length(*change)
+            elif type(change) is DropInode:
+                self.content.drop(change.inode)
         term = self.ring.term_at(position)
         if not _continues(self._terms, term):
             self.meta.add_term(term)
             self._terms.append(term)
         self.applied = FrameId(term.epoch, position)
+
+    def _apply_metadata(self, changes: Sequence[Change]) -> None:
+        inodes: dict[int, Inode] = {}
+        for change in changes:
+            if type(change) is Inode:
+                inodes[change.number] = change
+            elif type(change) is Comparison:
+                self._compare(change)
+            elif type(change) is not Write:
+                self.meta.apply(change)
+                if type(change) is DropInode:
+                    inodes.pop(change.inode, None)
+        self.meta.set_inodes(inodes)
 
     def _compare(self, theirs: Comparison) -> None:
         if theirs.position == self.applied.position and self.is_exact:

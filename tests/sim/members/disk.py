@@ -352,9 +352,12 @@ class Files:
         changes, self._changes, self.pending_bytes, self._wants_sync = self._changes, [], 0, False
         return changes
 
-    def committed(self, position):
+    def answer_waiters(self, position):
         while self._waiting and self._waiting[0] <= position:
             self._on_synced(self._waiting.popleft())
+
+    def committed(self, position):
+        assert not self._waiting or self._waiting[0] > position
 
     def pause(self):
         self.is_paused = True

@@ -76,6 +76,7 @@ class Driver:
             self.largest_frame = max(self.largest_frame, len(frame))
             self.store.ring.append(frame)
             self.store.ring.sync()
+            self.files.answer_waiters(self.store.ring.synced)
             self.store.apply_next(changes, has_metadata=True)
             if not self.held and not self.files.has_changes and self.store.ring.free_bytes < RING_BYTES // 2:
                 self.store.checkpoint()

@@ -116,21 +116,22 @@ class CopySender:
                 yield _CHUNKS, self._store.is_exact, self._differing_chunks(self._answered.popleft())
             else:
                 keys, after = self._changed_keys(after)
-                self._unanswered.append(keys)
                 self._has_asked_all = not after
-                yield _QUESTION, keys
+                if keys:
+                    self._unanswered.append(keys)
+                yield _QUESTION, keys  # also an empty one, so that each step is short
         yield _END, self._store.content_end
 
     def _changed_keys(self, after: Row) -> tuple[list[_Key], Row]:
         """Return some changed chunks, and the last key examined. That is empty at the end of the table."""
         meta = self._store.meta
-        rows = meta.rows(tables.CHUNKS, after, _CHUNKS_PER_MESSAGE)
+        rows = meta.rows(tables.CHUNKS, after, tables.CHUNKS.rows_per_step)
         keys, size = [], 0
         for inode, chunk, sums, position, _ in map(meta.check, rows):
             if position > self._since:
                 keys.append((inode, chunk))
                 size += checksums.block_count(sums) * BLOCK_BYTES
-                if size >= tables.STEP_BYTES:
+                if size >= tables.STEP_BYTES or len(keys) == _CHUNKS_PER_MESSAGE:
                     return keys, (inode, chunk)
         return keys, rows[-1][:2] if rows else ()
 
@@ -180,7 +181,7 @@ class CopyReceiver:
             (self._store.path / NEW_META).unlink(missing_ok=True)
 
     def receive(self, message: bytes) -> bytes | None:
-        """Write one message to the store, and return the answer for the sender if it is a question.
+        """Write one message to the store, and return the answer for the sender if it asks for digests.
 
         Raises:
             ProtocolError: It is damaged or out of order, or the copy was made for another store.
@@ -210,8 +211,8 @@ class CopyReceiver:
                 for inode in inodes_in(self._store.content.files.folder, shard):
                     self._prune(self._meta, inode)
         elif kind == _QUESTION:
-            answer: bytes = msgpack.packb([_digest(self._store.content.read_chunk(*key)) for key in fields[0]])
-            return answer
+            digests = [_digest(self._store.content.read_chunk(*key)) for key in fields[0]]
+            return msgpack.packb(digests) if digests else None
         elif kind == _CHUNKS:
             is_exact, chunks = fields
             for inode, chunk, data, sums in chunks:

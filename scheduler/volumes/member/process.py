@@ -52,7 +52,8 @@ class Process:
         self._links: dict[str, Link] = {}
         self._lease_until = duty.lease_until
         self._scrubber = Scrubber(store, self._primary, now + options.scrub_delay_s)
-        self._repairs = Repairs(store, self._forget_read_error)
+        self._repairs = Repairs(store)
+        self._has_damaged_chunks = False
         self._unsendable = ""
         self._trimmer = HeapTrimmer(memory_in_use)
         self._tick_at = now
@@ -91,8 +92,12 @@ class Process:
         status = self._machine.status(now)
         return status._replace(pid=os.getpid(), is_full=is_full, damage=self._damage(), stalled_s=stalled_s)
 
-    def _forget_read_error(self) -> None:
-        log("repaired all damaged chunks")
+    def _repair(self, now: float) -> None:
+        self._has_damaged_chunks = bool(self._storage.store.content.damaged)
+        if self._has_damaged_chunks:
+            self._repairs.request(self._links, now)
+            return
+        log("all damaged chunks are repaired or deleted")
         if self._files is not None:
             self._files.damage = ""
 
@@ -131,8 +136,8 @@ class Process:
         self._use_links(Link.receive, now)
         if now >= self._scrubber.deadline:
             self._scrubber.step(now)
-        if self._storage.store.content.damaged:
-            self._repairs.request(self._links, now)
+        if self._has_damaged_chunks or self._storage.store.content.damaged:
+            self._repair(now)
         self._machine.advance(now)
         if self._files is None and self._primary is not None and self._primary.wants_files:
             self._mount(self._primary)

@@ -6,7 +6,7 @@ The store takes only blocks that match its own checksums, so the other member ma
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from math import inf
 
 from scheduler.volumes.member.messages import ChunkReply, ChunkRequest
@@ -19,8 +19,8 @@ PATIENCE_S = 5.0
 
 
 class Repairs:
-    def __init__(self, store: Store, on_repaired: Callable[[], None]) -> None:
-        self._store, self._on_repaired = store, on_repaired
+    def __init__(self, store: Store) -> None:
+        self._store = store
         self._to_ask: dict[str, deque[ChunkRequest]] = {}
         self._to_answer: dict[str, deque[ChunkRequest]] = {}
         self._last_asked = (0, 0)
@@ -51,8 +51,6 @@ class Repairs:
             self._to_answer.setdefault(peer_id, deque(maxlen=CHUNKS_PER_ROUND)).append(message)
         elif self._store.is_exact and message[:2] in content.damaged and content.repair(*message):
             self._progress_at = now
-            if not content.damaged:
-                self._on_repaired()
 
     def next_message(self, peer_id: str) -> ChunkRequest | ChunkReply | None:
         if requests := self._to_ask.get(peer_id):

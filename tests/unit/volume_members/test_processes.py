@@ -289,6 +289,22 @@ async def test_a_failed_read_starts_a_repair(tmp_path):
 
 
 @pytest.mark.nightly
+async def test_deleting_a_damaged_file_ends_the_report(tmp_path):
+    async with running_group(tmp_path) as group:
+        await group.next_epoch()
+        await group.run(BULK, "file", 1)
+        inode = (group.root / "file").stat().st_ino
+        await group.stop_all()
+        damage(tmp_path / "a", inode, 100)
+        await group.next_epoch()
+        with pytest.raises(OSError, match="Input/output"):
+            (group.root / "file").read_bytes()
+        await wait_for(group.primary, lambda status: status.damage)
+        (group.root / "file").unlink()
+        await wait_for(group.primary, lambda status: not status.damage)
+
+
+@pytest.mark.nightly
 async def test_the_comparison_finds_a_follower_that_differs_with_valid_checksums(tmp_path):
     async with running_group(tmp_path, scrub_delay_s=0.0) as group:
         await group.admit("b", "c")

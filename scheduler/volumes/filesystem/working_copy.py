@@ -85,7 +85,7 @@ class WorkingCopy:
         """Raise DamagedError if an offset is inside a damaged block. After a change there, no repair would fit."""
         block, within = divmod(offset, BLOCK_BYTES)
         if within and (number, block) != self._checked_block:
-            self._store.read(number, offset, 1)
+            self._store.content.check_block(number, block)
             self._checked_block = (number, block)
 
     def stored_bytes(self, number: int) -> int:

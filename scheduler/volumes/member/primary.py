@@ -189,10 +189,13 @@ class Primary:
         """Return the position up to which enough members have synced the log."""
         if self.duty.is_alone:
             return self._storage.synced
-        standbys = [self.followers[each] for each in self.duty.standbys]
-        if any(each.is_diverged for each in standbys):  # that standby has commits which this log lacks
-            return 0
-        return min(self._storage.synced, max((each.acknowledged for each in standbys), default=0))
+        acknowledged = 0
+        for standby_id in self.duty.standbys:
+            standby = self.followers[standby_id]
+            if standby.is_diverged:  # it has commits which this log lacks
+                return 0
+            acknowledged = max(acknowledged, standby.acknowledged)
+        return min(self._storage.synced, acknowledged)
 
     def _commit(self) -> None:
         if self.committed == self._storage.synced or self.duty.is_cut_off:

@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 TICK_S = 1.0
 """The longest wait. The clock of the timeouts stands still while the machine sleeps, and that of the lease does not."""
 
+ACKNOWLEDGEMENT_S = 0.001
+"""After its own sync, a primary waits this long for an event, because a step without an acknowledgement is wasted."""
+
 UNATTENDED_STOP_S = 5.0
 """The limit of a clean stop that no daemon waits for."""
 
@@ -118,9 +121,15 @@ class Process:
             now = boottime()
             self._step(now)
             has_synced = self._storage.dispatch()  # after the frames were sent, so that both disks work at once
-            if has_synced and self._primary is None:
-                self._use_links(Link.send, now)  # the acknowledgement must not wait until frames are applied
-            deadline = now if has_synced else self._deadline(now)
+            deadline = self._follow_sync(now) if has_synced else self._deadline(now)
+
+    def _follow_sync(self, now: float) -> float:
+        """Do what is urgent after a sync in the loop, and return the time of the next step."""
+        if self._primary is None:
+            self._use_links(Link.send, now)  # the acknowledgement must not wait until frames are applied
+        elif not self._primary.duty.is_alone:
+            return boottime() + ACKNOWLEDGEMENT_S
+        return now
 
     def _step(self, now: float) -> None:
         if self._primary is None and self.control.owner is None:

@@ -44,9 +44,19 @@ class Content:
             wrong = [first + index for index, each in enumerate(found) if each != expected[index]]
             for block in wrong:
                 self.note_damage(inode, block // BLOCKS)
-            why = f"the block at byte {wrong[0] * BLOCK_BYTES} is missing or has a wrong checksum"
-            raise DamagedError(f"cannot read {path_of(self.files.folder, inode)}", why=why)
+            raise self._damage(inode, wrong[0])
         return data[skipped : skipped + size]
+
+    def check_block(self, inode: int, number: int) -> None:
+        """Raise DamagedError as a read of this block would, in half its time."""
+        chunk, block = divmod(number, BLOCKS)
+        sums = self._changed.get((inode, chunk)) or self._saved_sums(inode, chunk)
+        if self._block_and_error(inode, chunk, block, sums[block])[1]:
+            raise self._damage(inode, number)
+
+    def _damage(self, inode: int, block: int) -> DamagedError:
+        why = f"the block at byte {block * BLOCK_BYTES} is missing or has a wrong checksum"
+        return DamagedError(f"cannot read {path_of(self.files.folder, inode)}", why=why)
 
     def write(self, inode: int, offset: int, data: bytes) -> None:
         if not data:

@@ -117,20 +117,24 @@ def _read_large(inputs: Path, *, is_cached: bool) -> float:
         return _seconds_each(LARGE_MIB, lambda _: file.readinto(buffer)) * LARGE_MIB
 
 
-WORKLOADS: dict[str, Callable[[Path], float]] = {
-    "SQLite commit, WAL, FULL": partial(_sqlite_commit, "WAL", "FULL"),
-    "SQLite commit, WAL, NORMAL": partial(_sqlite_commit, "WAL", "NORMAL"),
-    "SQLite commit, rollback, FULL": partial(_sqlite_commit, "DELETE", "FULL"),
-    "SQLite commit, rollback, NORMAL": partial(_sqlite_commit, "DELETE", "NORMAL"),
-    "cached SQLite read": _sqlite_read,
-    "LMDB commit, shared mmap": _lmdb_commit,
-    "git clone": _git_clone,
-    "git status": _git_status,
-    "untar": _untar,
-    "write and sync a large file": _write_large,
-    "read it uncached": partial(_read_large, is_cached=False),
-    "read it cached": partial(_read_large, is_cached=True),
+SMALL = "small-files"
+GROUPS: dict[str, dict[str, Callable[[Path], float]]] = {
+    "commits": {
+        "SQLite commit, WAL, FULL": partial(_sqlite_commit, "WAL", "FULL"),
+        "SQLite commit, WAL, NORMAL": partial(_sqlite_commit, "WAL", "NORMAL"),
+        "SQLite commit, rollback, FULL": partial(_sqlite_commit, "DELETE", "FULL"),
+        "SQLite commit, rollback, NORMAL": partial(_sqlite_commit, "DELETE", "NORMAL"),
+        "cached SQLite read": _sqlite_read,
+        "LMDB commit, shared mmap": _lmdb_commit,
+    },
+    SMALL: {"untar": _untar, "git clone": _git_clone, "git status": _git_status},
+    "large-file": {
+        "write and sync a large file": _write_large,
+        "read it uncached": partial(_read_large, is_cached=False),
+        "read it cached": partial(_read_large, is_cached=True),
+    },
 }
+WORKLOADS = {name: workload for group in GROUPS.values() for name, workload in group.items()}
 
 if __name__ == "__main__":
     name, pid, folder, inputs = sys.argv[1:]

@@ -6,8 +6,9 @@ acknowledged writes. Memory is the peak PSS of restic, the sandboxed worker and 
 together, and the largest daemon's peak resident size. The peer for the pause is `cp` of the database, which a stopped
 app would wait for. `--count` is the number of snapshots and of moves at each size.
 
-The part `replicated` times SQLite, LMDB, git, tar and a large file in a volume with two standbys, in turn with a plain
-folder on the same disk. It needs root.
+Those volumes are plain folders. `replicated` stands for all other parts, which need root. They time SQLite, LMDB, git,
+tar, a large file and Gitea in a volume with two standbys, in turn with a plain folder on the same disk, and measure the
+disk space that 1 GB takes. Each of their rows is also printed on stderr when it ends.
 """
 
 from __future__ import annotations
@@ -28,28 +29,28 @@ from bench.samples import NotMeasuredError
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.shim_memory import descendants
 from tests.e2e.cluster import Cluster, Daemon
-from tests.e2e.notes_app import Writer, ask, deploy
+from tests.e2e.notes_app import Writer, ask, deploy_plain
 
 APP = "notes"
 SIZES_MB = {"200MB": 200, "2GB": 2000}
 REPLICATED = "replicated"
-PARTS = (*SIZES_MB, REPLICATED)
+PARTS = (*SIZES_MB, REPLICATED, *replicated_volumes.PARTS)
 CHANGED_MB = 50
 PAUSE_S, DOWNTIME_S = 1.0, 10.0
 
 
 def measure(run: Run) -> None:
-    for name in run.parts or PARTS:
-        if name == REPLICATED:
-            replicated_volumes.measure(run)
-            continue
+    parts = run.parts or PARTS
+    for name in (name for name in SIZES_MB if name in parts):
         with scratch() as folder, mesh(folder, 3) as nodes:
             _measure_size(run, nodes, name)
+    if replicated := [name for name in replicated_volumes.PARTS if name in parts or REPLICATED in parts]:
+        replicated_volumes.measure(run, replicated)
 
 
 def _measure_size(run: Run, nodes: Cluster, name: str) -> None:
     node = nodes.nodes[0]
-    deploy(node, nodes.folder, APP, "size: 4Gi, snapshots: off", "resources: {cpu: 1, memory: 512Mi}\n")
+    deploy_plain(node, nodes.folder, APP, "size: 4Gi, snapshots: off", "resources: {cpu: 1, memory: 512Mi}\n")
     run.note(f"filling {name}")
     for first in range(0, SIZES_MB[name], CHANGED_MB):
         ask(node, APP, f"/write/{first}/{CHANGED_MB}", timeout=60)

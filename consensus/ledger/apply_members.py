@@ -380,9 +380,10 @@ def raise_feature_level(facts: Facts, entry: RaiseFeatureLevel, context: Context
 def open_epoch(facts: Facts, entry: OpenEpoch, context: Context) -> Result:
     if entry.epoch <= facts.founded.epoch:
         return conflict("that epoch is past", f"the mesh is in epoch {facts.founded.epoch}")
-    recovered_ms = context.time_ms if facts.founded.feature_level >= 31 else 0
     main_node = entry.survivor or facts.founded.main_node
-    facts.mesh = replace(facts.founded, epoch=entry.epoch, recovered_ms=recovered_ms, main_node=main_node)
+    facts.mesh = replace(facts.founded, epoch=entry.epoch, main_node=main_node)
+    if facts.mesh.feature_level >= 31:
+        facts.mesh = replace(facts.mesh, recovered_ms=context.time_ms, recovered_index=context.index)
     return done(str(entry.epoch))
 
 

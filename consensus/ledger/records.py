@@ -261,3 +261,4 @@ class MeshRecord:
     recovered_ms: int = added(31, 0)  # when its epoch was opened by `freecloud recover`
     main_node: str = added(31, "")  # the id of the preferred main node of two; "" for the one that joined first
     waits_for_both: bool = added(31, False)  # two nodes have no main node, so writes wait for both
+    recovered_index: int = added(31, 0)  # of the entry that opened its epoch, after `freecloud recover`

@@ -1,4 +1,4 @@
-"""Decides when a node looks for changes in plain volumes, to save them ahead of their schedule. No I/O.
+"""Decides when a node looks for changes in volumes without a standby, to save them ahead of their schedule. No I/O.
 
 In each *round* the node looks at one app's folders, and takes a snapshot if they have changed. The measured cost of a
 round decides the time until the next one, so that all apps together stay within fixed shares of the node's time.
@@ -6,9 +6,9 @@ round decides the time until the next one, so that all apps together stay within
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
-from consensus.ledger.features.volume_records import Volume
+from consensus.ledger.features.volume_records import AppVolumes, Volume
 from mesh.dataclass import dataclass
 from scheduler.manifest.manifest import MIB, VolumeSpec
 from scheduler.volumes.steps import UNNAMED
@@ -36,11 +36,15 @@ class Cost:
     is_futile: bool = False  # its snapshot equalled the one before
 
 
-def is_eligible(volumes: Collection[Volume], specs: Mapping[str, VolumeSpec]) -> bool:
+def without_standby(record: AppVolumes, volumes: Iterable[Volume]) -> list[Volume]:
+    """Return the volumes whose writes leave their node only in snapshots."""
+    is_alone = record.replication is None or record.replication.is_alone
+    return [each for each in volumes if is_alone or not each.is_replicated]
+
+
+def is_eligible(record: AppVolumes, volumes: Collection[Volume], specs: Mapping[str, VolumeSpec]) -> bool:
     """Return whether these scheduled volumes, which are saved together, get snapshots ahead of their schedule."""
-    if not volumes or sum(each.used_bytes for each in volumes) > BYTES_MAX:
-        return False
-    if any(each.is_replicated for each in volumes):
+    if not without_standby(record, volumes) or sum(each.used_bytes for each in volumes) > BYTES_MAX:
         return False
     if not all(each.saved_ms for each in volumes):  # the first snapshot has its own time
         return False

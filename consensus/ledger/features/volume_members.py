@@ -33,6 +33,7 @@ from mesh.names import NodeId
 RETIRED_MAX = 4096
 
 NOT_ALL = "some of its volumes are not replicated"
+BEFORE_RECOVERY = "the mesh was recovered from a log that may lack a promotion of this store"
 
 
 class StoreMembers:
@@ -81,8 +82,17 @@ class StoreMembers:
         after = rules.after_step(group, change, context.index)
         if after is None:
             return conflict(_what(record), f"the step {step.value} is not safe in their current state")
-        self.retire(record.app, group.id, rules.retired_by_step(group, after, change, context.time_ms))
+        retired = rules.retired_by_step(group, after, change, context.time_ms)
+        self.retire(record.app, group.id, self._keep_unchecked(retired, group.members))
         return rules.as_revision(group, after, change.reason, context.time_ms)
+
+    def _keep_unchecked(self, retired: Iterable[Retired], members: Iterable[Member]) -> list[Retired]:
+        """Keep the stores of members from before a recovery of the mesh. Any of them may have been the primary."""
+        older = {each.id for each in members if each.index < self._facts().founded.recovered_index}
+        return [
+            replace(each, keep=Keep.ALWAYS, reason=each.reason or BEFORE_RECOVERY) if each.id in older else each
+            for each in retired
+        ]
 
     def _refuse_new(self, record: AppVolumes, group: Replication, member: Member) -> Refused | None:
         if not re.fullmatch(ID, member.id) or member.id in (each.id for each in group.members):
@@ -106,7 +116,8 @@ class StoreMembers:
         retired = self._of(record.app, group.id)
         if not rules.is_recoverable(member, group.members, retired) or self._facts().active(member.node) is None:
             return missing(f"that store of {record.app} does not exist")
-        self._replace(record.app, group.id, rules.retired_after_recovery(retired, group, member.id, context.time_ms))
+        after = rules.retired_after_recovery(retired, group, member.id, context.time_ms)
+        self._replace(record.app, group.id, self._keep_unchecked(after, set(group.members) - set(group.copies)))
         return rules.after_recovery(group, replace(member, index=context.index), context.time_ms)
 
     def end(self, app: str, group: Replication, now_ms: int, *, keeps_all: bool, keeps_primary: bool) -> None:
@@ -123,7 +134,7 @@ class StoreMembers:
                 )
             else:
                 after.append(Retired(each.id, each.node, Keep.NO, now_ms))
-        self._replace(app, group.id, after)
+        self._replace(app, group.id, self._keep_unchecked(after, group.members[1:]))
 
     def discard(self, entry: DiscardStores) -> None:
         for group_id in sorted({each.replication for each in self.retired if each.app == entry.app}):

@@ -81,11 +81,29 @@ async def part_time_progress(services: Services, member: Member) -> tuple[list[s
 
 
 async def recovery_advice(services: Services, recovery: Recovery) -> str:
-    """Return the sentence that follows a recovery of the mesh if volumes were on the missing nodes, or ""."""
+    """Return the sentences that follow a recovery of the mesh if volumes were on the missing nodes, or ""."""
     records = sorted(services.ledger.state.volumes.apps.items())
+    return ". ".join(filter(None, (_lost_volumes(records, recovery), _lost_standbys(records, recovery))))
+
+
+def _lost_standbys(records: list[tuple[str, AppVolumes]], recovery: Recovery) -> str:
+    apps = []
+    for app, record in records:
+        standbys = () if record.replication is None else record.replication.replicas
+        if record.node in recovery.survivors and any(each.node not in recovery.survivors for each in standbys):
+            apps.append(app)
+    if not apps:
+        return ""
+    return (
+        f"If {', '.join(apps)} had failed over to a missing node, the later writes are only in the store there, "
+        "which is kept when that node returns"
+    )
+
+
+def _lost_volumes(records: list[tuple[str, AppVolumes]], recovery: Recovery) -> str:
     if not (apps := [app for app, record in records if record.volumes and record.node not in recovery.survivors]):
         return ""
-    has_stores = any(services.ledger.state.volumes.apps[app].replication is not None for app in apps)
+    has_stores = any(record.replication is not None for app, record in records if app in apps)
     source = "a standby's store or the last snapshot" if has_stores else "the last snapshot"
     return (
         f"The volumes of {', '.join(apps)} were on a missing node; continue from {source} with "

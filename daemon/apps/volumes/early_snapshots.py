@@ -14,7 +14,7 @@ from daemon.apps.volumes.context import VolumeContext
 from gossip.members import MemberState
 from mesh.errors import FreecloudError
 from mesh.levels import GATE
-from scheduler.volumes.pacing import Cost, is_eligible
+from scheduler.volumes.pacing import Cost, is_eligible, without_standby
 from scheduler.volumes.steps import volumes_to_save
 
 LEVEL = 31
@@ -26,7 +26,7 @@ class EarlySnapshots:
 
     Args:
         take: Takes the snapshot, and returns its number.
-        has_changed: Returns False only if the volumes equal their last snapshot. It blocks.
+        has_changed: Returns False only if the volumes equal their last snapshot.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class EarlySnapshots:
         context: VolumeContext,
         app: str,
         take: Callable[[], Awaitable[int]],
-        has_changed: Callable[[AppVolumes, list[Volume]], bool],
+        has_changed: Callable[[AppVolumes, list[Volume]], Awaitable[bool]],
     ) -> None:
         self._context = context
         self._app = app
@@ -47,7 +47,7 @@ class EarlySnapshots:
         context, specs = self._context, self._context.specs(self._app)
         if (
             GATE.allows(LEVEL)
-            and is_eligible(volumes_to_save(record, specs, Reason.CHANGE), specs)
+            and is_eligible(record, volumes_to_save(record, specs, Reason.CHANGE), specs)
             and self._has_peer()
         ):
             return self._ended_at + context.pacing.gap_s(self._app)
@@ -72,7 +72,9 @@ class EarlySnapshots:
         try:
             has_changed = await self._look(record)
             looked_at = trio.current_time()
-            look_s = min(looked_at - began, time.process_time() - cpu_began)  # waiting for a core costs nothing
+            look_s = looked_at - began
+            if record.replication is None:  # the look at a store runs in other processes
+                look_s = min(look_s, time.process_time() - cpu_began)  # waiting for a core costs nothing
             if not has_changed:
                 context.pacing.record(self._app, Cost(look_s))
                 return
@@ -86,9 +88,9 @@ class EarlySnapshots:
         volumes = volumes_to_save(record, self._context.specs(self._app), Reason.CHANGE)
         try:
             await self._context.attachments.collect(self._app)
+            return await self._has_changed(record, without_standby(record, volumes))
         except FreecloudError, OSError:
             return True  # the snapshot meets the same error, and reports it
-        return await trio.to_thread.run_sync(self._has_changed, record, volumes)
 
     @contextmanager
     def timing_pause(self) -> Iterator[None]:

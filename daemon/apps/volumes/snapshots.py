@@ -83,10 +83,11 @@ class Snapshots:
         else:
             await self._early.run_round(record)
 
-    def _has_changed(self, record: AppVolumes, volumes: list[Volume]) -> bool:
-        """Look at the plain volumes only, because replication protects the others."""
-        places = (Place(self._folders, each.name, each.folder) for each in volumes if not each.is_replicated)
-        return any(has_changed(self._source(record, each, pause=False)) for each in places)
+    async def _has_changed(self, record: AppVolumes, volumes: list[Volume]) -> bool:
+        for place in (self._context.attachments.place(self._app, each) for each in volumes):
+            if await call(place.mount, has_changed, self._source(record, place, pause=False)):
+                return True
+        return False
 
     def _scheduled_at(self, record: AppVolumes) -> float:
         """Return the time of the next scheduled snapshot."""

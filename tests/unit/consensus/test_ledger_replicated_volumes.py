@@ -30,7 +30,7 @@ from consensus.ledger.features.volume_records import (
     TidiedStores,
     VolumeOperation,
 )
-from consensus.ledger.ledger_entries import RaiseFeatureLevel
+from consensus.ledger.ledger_entries import OpenEpoch, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
 from scheduler.volumes.steps import may_write
 from tests.sim.volumes import APP, NAME
@@ -268,3 +268,17 @@ def test_an_unknown_store_is_kept_and_the_state_survives_a_snapshot(mesh):
     assert (restored.volumes.apps, restored.volumes.retired) == (mesh.state.apps, mesh.state.retired)
     mesh.state.forget(mesh.home)
     assert not mesh.retired
+
+
+@pytest.mark.parametrize("step", [Step.REMOVE, Step.PROMOTE])
+def test_a_store_from_before_a_recovery_of_the_mesh_is_kept(step):
+    mesh = StoreMesh()
+    mesh.replicate()
+    mesh.world.script.say(OpenEpoch(2, "of a test"))
+    if step is Step.PROMOTE:
+        mesh.promote()
+    leaving = mesh.group.members[-1]
+    assert [mesh.step(Step.REMOVE, leaving), mesh.step(Step.RUN_ALONE), mesh.confirm()] == ["done"] * 3
+    assert mesh.step(Step.COPY, new := Member("e" * 16, leaving.node)) == "done"
+    assert mesh.step(Step.REMOVE, mesh.group.joiner) == "done"
+    assert mesh.retired == {leaving.id: Keep.ALWAYS, new.id: Keep.NO}

@@ -1,6 +1,7 @@
 """The pace of snapshots that follow a change."""
 
 import heapq
+from types import SimpleNamespace
 
 import pytest
 
@@ -66,10 +67,19 @@ def test_repeated_snapshots_that_find_nothing_count_as_looks():
         (Volume("data", "f", 1, 1), 900.0, True),
         (Volume("data", "f", 1, 1), 3600.0, False),
         (Volume("data", "f", 1, 1), 0.0, False),
-        (Volume("data", "f", 1, 1, is_replicated=True), 900.0, False),
         (Volume("data", "f"), 900.0, False),
         (Volume("data", "f", 1, 1, BYTES_MAX + 1), 900.0, False),
     ],
 )
 def test_only_small_saved_volumes_with_the_default_interval_are_eligible(volume, snapshot_s, expected):
-    assert is_eligible([volume], {"data": VolumeSpec("data", "data", snapshot_s=snapshot_s)}) is expected
+    specs = {"data": VolumeSpec("data", "data", snapshot_s=snapshot_s)}
+    assert is_eligible(SimpleNamespace(replication=None), [volume], specs) is expected
+
+
+@pytest.mark.parametrize(
+    ("is_alone", "has_plain", "expected"), [(False, False, False), (True, False, True), (False, True, True)]
+)
+def test_a_replicated_app_is_eligible_only_while_a_volume_has_no_standby(is_alone, has_plain, expected):
+    volumes = [Volume("data", "f", 1, 1, is_replicated=True), Volume("media", "g", 1, 1, is_replicated=not has_plain)]
+    record = SimpleNamespace(replication=SimpleNamespace(is_alone=is_alone))
+    assert is_eligible(record, volumes, {}) is expected

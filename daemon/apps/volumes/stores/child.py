@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from daemon.base.child_job import run_job, send_bytes
 from mesh.errors import ConflictError, DamagedError, DiskError, MissingError
+from scheduler.volumes.folders import STORED_PREFIX
 from scheduler.volumes.store import frames
 from scheduler.volumes.store.changes import ROOT, Inode, RemoveName, SetName
 from scheduler.volumes.store.inspection import inspect
@@ -27,6 +28,7 @@ PIECE_BYTES = 64 * 1024
 class Contents(NamedTuple):
     folders: list[str]
     changed_ms: int
+    has_run_folder: bool = False
 
 
 def read_contents(store: Path) -> Contents:
@@ -52,7 +54,8 @@ def read_contents(store: Path) -> Contents:
     except sqlite3.Error as error:
         raise DamagedError(f"cannot read {store / META}", why=str(error)) from error
     folders = sorted(name.decode() for name, exists in names.items() if exists and FOLDER.fullmatch(name))
-    return Contents(folders[:FOLDERS_MAX], changed_ns // 1_000_000)
+    has_run_folder = any(exists and name.startswith(STORED_PREFIX.encode()) for name, exists in names.items())
+    return Contents(folders[:FOLDERS_MAX], changed_ns // 1_000_000, has_run_folder)
 
 
 def describe(store: Path, group: str) -> dict[str, Any]:
@@ -63,9 +66,18 @@ def describe(store: Path, group: str) -> dict[str, Any]:
     return {"is_complete": summary.is_complete, "end": summary.last, **contents._asdict()}
 
 
+def _extract_hint(store: Path) -> str:
+    return f"run `freecloud volumes extract {store} FOLDER` on its node"
+
+
 def choose_folder(store: Path, name: str, current: str) -> str:
     """Find a volume's folder. A restore or an import that was interrupted leaves two of one name."""
-    folders = read_contents(store).folders
+    folders, _, has_run_folder = read_contents(store)
+    if has_run_folder:
+        raise ConflictError(
+            "an export would lack the newest files, which are in the folder of the app's last run",
+            hint=f"{_extract_hint(store)}, and look in FOLDER/{STORED_PREFIX}*/work too",
+        )
     found = [each for each in folders if each.partition(".")[0] == name]
     if f"{name}.{current}" in found:
         return f"{name}.{current}"
@@ -73,8 +85,7 @@ def choose_folder(store: Path, name: str, current: str) -> str:
         names = ", ".join(sorted({each.partition(".")[0] for each in folders})) or "none"
         raise MissingError(f"the store has no volume {name}", hint=f"its volumes are: {names}")
     if len(found) > 1:
-        hint = f"run `freecloud volumes extract {store} FOLDER` on its node"
-        raise ConflictError(f"the store has {len(found)} folders of the volume {name}", hint=hint)
+        raise ConflictError(f"the store has {len(found)} folders of the volume {name}", hint=_extract_hint(store))
     return found[0]
 
 
@@ -99,7 +110,10 @@ def export(store: Path, folder: str) -> None:
     except OSError as error:
         raise DiskError(f"cannot create {scratch}", why=str(error.strerror)) from error
     with io.BufferedWriter(_Pieces(), PIECE_BYTES) as stream:
-        write_tar(store, stream, folder, scratch=scratch)
+        report = write_tar(store, stream, folder, scratch=scratch)
+    if report.problem_count:
+        hint = f"{_extract_hint(store)}, which saves what is left"
+        raise DamagedError("the store is damaged", why=report.problems[0], hint=hint)
 
 
 def _work(job: dict[str, Any]) -> dict[str, Any]:

@@ -253,7 +253,9 @@ class Health:
         if not why:
             return VolumeWarning(NODE_DOWN, app, summary, "a standby is taking over", self.is_needed, name)
         command = "`freecloud recover`" if not self.has_quorum else f"`freecloud volumes recover {app}`"
-        effect = "loses no synced write" if self.loss is Loss.RECOVERY else "first says what would be lost"
+        # Without a quorum, this node may not know that the primary has gone on alone.
+        is_lossless = self.has_quorum and self.loss is Loss.RECOVERY
+        effect = "loses no synced write" if is_lossless else "first says what would be lost"
         hint = f"start {name}, or continue without it by {command}, which {effect}"
         return VolumeWarning(
             NODE_DOWN, app, f"{summary}; there is no failover, because {why}", hint, self.is_needed, name

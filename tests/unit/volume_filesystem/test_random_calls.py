@@ -9,6 +9,7 @@ import os
 import random
 import stat
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -62,6 +63,7 @@ class Caller:
     """Makes calls in one folder. Two callers with one seed make the same calls while their results agree."""
 
     def __init__(self, root: Path, seed: int) -> None:
+        self.before_rename: Callable[[], object] = lambda: None
         self.root = root
         self.random = random.Random(seed)
         self.open_files: list[int] = []
@@ -159,6 +161,7 @@ class Caller:
         os.link(self.path(), self.path(), follow_symlinks=False)
 
     def call_rename(self) -> None:
+        self.before_rename()
         checked(libc.renameat2(-1, bytes(self.path()), -1, bytes(self.path()), self.random.choice((0, 0, 1, 2))))
 
     def call_chmod(self) -> None:
@@ -199,6 +202,7 @@ def compare(folder: Path, seed: int, rounds: int, calls_per_round: int) -> None:
             assert tree(mounted.path) == expected
             mounted.send("release")
             mounted.crash_and_restart()
+            tested.before_rename = partial(mounted.send, "release")  # renaming an older file waits for a commit
             assert tree(mounted.path) == expected
         inodes = {path.lstat().st_ino for path in plain.root.rglob("*")}
         mounted.wait_for(inodes=1 + len(inodes))

@@ -7,6 +7,7 @@ from math import inf
 
 import trio
 
+from daemon.apps.volumes.command_hold import CommandHold
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.operations import Operations
 from daemon.apps.volumes.snapshots import Snapshots
@@ -30,7 +31,8 @@ class AppDriver:
         self._context = context
         self._app = app
         self.snapshots = Snapshots(context, app)
-        self._operations = Operations(context, app, self.snapshots, self._close)
+        self._hold = CommandHold(context, app)
+        self._operations = Operations(context, app, self.snapshots, self._close, self._hold)
         self._is_closing = False  # the cluster state is known to be current, and forbids every run
         self._queued_since = inf
         self.scope = trio.CancelScope()
@@ -40,6 +42,7 @@ class AppDriver:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._guard)
                 nursery.start_soon(self._work)
+                nursery.start_soon(self._hold.run)
                 nursery.start_soon(Usage(self._context, self._app, self.snapshots).run)
         self._context.pacing.forget(self._app)
 

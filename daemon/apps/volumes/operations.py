@@ -25,6 +25,7 @@ from consensus.ledger.features.volume_records import (
     SnapshotPart,
     VolumeOperation,
 )
+from daemon.apps.volumes.command_hold import CommandHold
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.keeper import keep_new_data
 from daemon.apps.volumes.repositories import FOR_CONTAINERS
@@ -55,12 +56,18 @@ class Operations:
     """
 
     def __init__(
-        self, context: VolumeContext, app: str, snapshots: Snapshots, stop_app: Callable[[], Awaitable[None]]
+        self,
+        context: VolumeContext,
+        app: str,
+        snapshots: Snapshots,
+        stop_app: Callable[[], Awaitable[None]],
+        hold: CommandHold,
     ) -> None:
         self._context = context
         self._app = app
         self._snapshots = snapshots
         self._stop_app = stop_app
+        self._hold = hold
 
     async def perform(self, operation: VolumeOperation) -> None:
         """Perform the step of this phase. Return when the operation has moved on, or after trying to abort it."""
@@ -100,13 +107,15 @@ class Operations:
         if operation.kind is OperationKind.CONVERT:
             from daemon.apps.volumes.replication.conversion import Conversion
 
-            await Conversion(self._context, record, self._snapshots, self._stop_app).perform()
+            await Conversion(self._context, record, self._snapshots, self._stop_app, self._hold).perform()
             return
         step, is_move = next_step(record, self._context.me), operation.kind is OperationKind.MOVE
         if step is Step.FILL:
             await self._fill(record, operation)
             if operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
                 await self._wait_until_ready(record, is_move and record.node != self._context.me)
+                if is_move and operation.is_automatic and record.node == self._context.me:
+                    await self._hold.take()
             await self._context.propose(AdvanceOperation(self._app, operation.id, operation.phase))
             return
         if step is Step.STOP_AND_SAVE:

@@ -20,6 +20,7 @@ from consensus.ledger.features.volume_records import (
     RecordSnapshot,
     VolumeOperation,
 )
+from daemon.apps.volumes.command_hold import CommandHold
 from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import FailedError
@@ -41,7 +42,12 @@ class Conversion:
     """
 
     def __init__(
-        self, context: VolumeContext, record: AppVolumes, snapshots: Snapshots, stop_app: Callable[[], Awaitable[None]]
+        self,
+        context: VolumeContext,
+        record: AppVolumes,
+        snapshots: Snapshots,
+        stop_app: Callable[[], Awaitable[None]],
+        hold: CommandHold,
     ) -> None:
         assert record.operation is not None
         self._context = context
@@ -49,6 +55,7 @@ class Conversion:
         self._operation: VolumeOperation = record.operation
         self._snapshots = snapshots
         self._stop_app = stop_app
+        self._hold = hold
         self._folders = context.attachments.folders(record.app)
         self._early = self._folders.stores / f"{self._operation.id}.checksums"  # the node deletes it with the store
         names = self._operation.names
@@ -59,7 +66,7 @@ class Conversion:
         app, operation = self._record.app, self._operation
         has_owners = await self._check_folders()
         if operation.phase is Phase.SAVING:
-            verify = partial(self._read_beforehand, has_owners=has_owners)
+            verify = partial(self._prepare_stop, has_owners=has_owners)
             await self._snapshots.take(Reason.SCHEDULE, (operation.id, operation.phase), verify)
         elif operation.phase is Phase.STOPPING:
             await self._stop_and_save()
@@ -88,6 +95,10 @@ class Conversion:
         verify = partial(repositories.check_files, record.repository, known=await repositories.files(record.repository))
         await self._stop_app()
         await self._snapshots.take(Reason.DEPLOY, (operation.id, operation.phase), verify)
+
+    async def _prepare_stop(self, *, has_owners: bool) -> None:
+        await self._read_beforehand(has_owners=has_owners)
+        await self._hold.take()
 
     async def _read_beforehand(self, *, has_owners: bool) -> None:
         """Read the repository back, and the folders for their checksums, while the app runs."""

@@ -22,6 +22,7 @@ from scheduler.agent.app_tree import UnlessGone, join, relative
 from scheduler.agent.written_files import INVENTORY, Files, is_sqlite, is_written, read_inventory
 from scheduler.manifest.folder_spec import is_within
 from scheduler.volumes.file_copies import remove, replacing, share, share_new
+from scheduler.volumes.folders import MOUNT_POINT
 from scheduler.volumes.moved_links import replace_moved_links
 
 
@@ -101,15 +102,18 @@ class MergedVolume:
 
     def withdraw(self) -> None:
         """Remove the volume's files from the app's folder. Those that `collect` would store stay."""
-        had_top = app_tree.is_directory(self._work, self._top)
-        for path in self._record.keys() & self._written.keys():
+        paths = self._record.keys() & self._written.keys()
+        staying = {path.rpartition("/")[0] for path in paths if path in self._inventory}
+        if app_tree.is_directory(self._work, self._top):
+            staying.add(self._top)
+        for path in paths:
             if self._is_changed(path, self._written[path]):
                 continue
             with UnlessGone():
                 remove(self._work, path)
                 app_tree.remove_if_empty(self._work, path.rpartition("/")[0])
-        if had_top:
-            app_tree.make_directory(self._work, self._top)
+        for folder in staying:
+            app_tree.make_directory(self._work, folder)
         self._record_path.unlink(missing_ok=True)
 
     def collected(self) -> set[str]:
@@ -146,7 +150,8 @@ class MergedVolume:
             return False
         with UnlessGone(), app_tree.entry(self._work, path) as place:
             target = place.readlink()  # it may be from before a conversion, or from a former primary's node
-            return target.is_relative_to(self._content.parent) or self._content.name in target.parts
+            volumes = self._content.parents[1 if self._content.parent.name == MOUNT_POINT else 0]
+            return target.is_relative_to(volumes) or self._content.name in target.parts
         return False
 
     def _save_moved_databases(self) -> bool:

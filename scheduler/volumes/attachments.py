@@ -104,7 +104,7 @@ class Attachments:
         self.unlinked_files: dict[str, str] = {}
         """By app, a file of a replicated volume that its running container has in its layer."""
         self.mounts = Mounts(root)
-        self.ended_folders = stored_runs.EndedFolders(me, ledger, note)
+        self.stored_folders = stored_runs.StoredFolders(me, ledger, note)
         self._paused_until: dict[str, float] = {}
 
     def folders(self, app: str, *, in_store: bool = False) -> AppFolders:
@@ -430,14 +430,13 @@ class Attachments:
         await trio.to_thread.run_sync(mount_points.place_volumes, work, plan, contents, self._sandbox, running)
         if not await stored_runs.needs_folder(plan, places):
             return run
-        self.ended_folders.expect(plan.volume_app)
-        return await stored_runs.enter(run, self.folders(plan.volume_app))
+        return await self.stored_folders.enter(run, self.folders(plan.volume_app))
 
     async def _collect_ended(self, app: str, ended: VolumeRun | None = None) -> None:
         """Collect the folders in the app's store that have no run. A store that is not mounted here is left out."""
         if self.mounts.store(app, self._record(app)) is not None:
             runs = [run for run in self.runs.get(app, {}).values() if run is not ended]
-            await self.ended_folders.collect(self.folders(app, in_store=True), runs)
+            await self.stored_folders.collect(self.folders(app, in_store=True), runs)
 
     def _describe(self, request: AttachRequest, places: Mapping[str, Place]) -> VolumeRun:
         plan, index = request.plan, self._ledger.state.applied
@@ -540,7 +539,7 @@ class Attachments:
         """Collect a folder in the store at the end of its last run. If that fails, a start or snapshot does."""
         if any(each is not run and each.in_store == run.in_store for each in self.runs[app].values()):
             return
-        self.ended_folders.expect(app)
+        self.stored_folders.expect(app)
         try:
             await self._collect_ended(app, run)
         except NotMountedError:

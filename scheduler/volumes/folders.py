@@ -270,6 +270,11 @@ def pending_name(name: str, folder: str) -> str:
     return f".{name}.{folder}.pending"
 
 
+def spent_name(stored: str) -> str:
+    """Return the name that a run's folder in a store gets when it has been collected."""
+    return SPENT_PREFIX + stored.removeprefix(STORED_PREFIX)
+
+
 def _folders_in(parents: Iterable[Path]) -> list[tuple[str, str]]:
     from consensus.ledger.features.volume_records import ID, NAME  # imported late, for the children of `calls`
 

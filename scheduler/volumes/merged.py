@@ -249,6 +249,9 @@ class MergedVolume:
         status, known, stored = self._written.get(path), self._record.get(path), self._stored[path]
         if status is not None and known == (_stamp(status), _stamp(stored)):
             return
+        if status is not None and os.path.samestat(status, stored):
+            self._record[path] = _stamp(status), _stamp(stored)
+            return
         if self._is_provided(path) and not app_tree.is_directory(self._work, path):
             share(self._content, relative(path, self._top), self._work, path)
             self._note(path)

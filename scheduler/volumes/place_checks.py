@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path, PurePosixPath
 
 from mesh import file_checks
@@ -61,9 +61,9 @@ def stored_folders(mount_point: Path) -> list[str]:
     return [each.name for each in mount_point.iterdir() if each.name.startswith((STORED_PREFIX, SPENT_PREFIX))]
 
 
-def delete_spent(mount_point: Path) -> None:
-    for folder in list(mount_point.glob(f"{SPENT_PREFIX}*")):
-        remove_tree(folder)
+def delete_spent(mount_point: Path, names: Collection[str]) -> None:
+    for name in names:
+        remove_tree(mount_point / name)
 
 
 def delete_in_store(place: Place) -> None:

@@ -31,7 +31,7 @@ from scheduler.manifest.folder_spec import is_within
 from scheduler.runtimes.private_mount import note_mount, noted_mount
 from scheduler.volumes import run_files
 from scheduler.volumes.file_copies import remove_all, share
-from scheduler.volumes.folders import MOUNT_POINT, SPENT_PREFIX, STORED_PREFIX, sync_path
+from scheduler.volumes.folders import MOUNT_POINT, STORED_PREFIX, spent_name, sync_path
 from scheduler.volumes.run_files import VolumeRun
 
 RECORD = "run.json"
@@ -47,8 +47,12 @@ HOME_CACHES = (".cache", ".npm")
 """These are created beforehand, so that they stay outside."""
 
 
-def enter(run: VolumeRun, volumes: Path) -> VolumeRun:
-    """Copy a folder in which nothing runs, give the copy the volumes' files, and return the run with its `outside`."""
+def enter(run: VolumeRun, volumes: Path, spare: str = "") -> VolumeRun:
+    """Copy a folder in which nothing runs, give the copy the volumes' files, and return the run with its `outside`.
+
+    Args:
+        spare: The name of a collected copy that nothing is deleting. Its links spare the time for new ones.
+    """
     work, folder = Path(run.work), volumes / MOUNT_POINT / run.in_store
     inside = [path for path in (*run.files, *run.merged) if run.folder_at(path) in run.replicated]
     apart = [path for path in run.merged if not any(is_within(each, path) for each in inside)]
@@ -64,6 +68,9 @@ def enter(run: VolumeRun, volumes: Path) -> VolumeRun:
     uncovered = [path for path in large if any(is_within(path, each) for each in run.merged)]
     run = replace(run, outside=outside, uncovered=uncovered)
     (folder / "work").mkdir(mode=0o700, parents=True)
+    if spare:
+        for path in (each for each in run.merged if each in inside):
+            _reuse_links(run, volumes, path, folder.with_name(spare) / "work", entries)
     _copy(work, folder / "work", entries, skipped, large)
     for name in (INVENTORY, MOUNTS_RECORD):
         if work.with_name(name).exists():
@@ -118,6 +125,38 @@ def _may_hold_data(run: VolumeRun, volumes: Path, path: str) -> bool:
     return False
 
 
+def _reuse_links(run: VolumeRun, volumes: Path, top: str, spare: Path, entries: Files) -> None:
+    """Move a volume's folders from a collected copy into the new one, and keep only the present files in them."""
+    copy, content = run.work_at(volumes, top), run.content_at(volumes, top)
+    others = tuple(f"{path}/" for path in (*run.excluded, *run.outside) if not is_within(top, path))
+
+    def skips(inner: str) -> bool:
+        return file_kinds.is_cache_folder(app_tree.join(top, inner))
+
+    stored = {app_tree.join(top, inner): status for inner, status in app_tree.walk(content, ".", skips).items()}
+    stored[top] = content.lstat()
+
+    def is_current(path: str, status: os.stat_result) -> bool:
+        if path not in stored or f"{path}/".startswith(others):
+            return False
+        if stat.S_ISDIR(status.st_mode):
+            return stat.S_ISDIR(stored[path].st_mode) and stat.S_ISDIR(entries.get(path, status).st_mode)
+        is_journal = file_kinds.database_of(path) != path  # SQLite keeps those beside the target of a link
+        return os.path.samestat(status, stored[path]) and path not in entries and not is_journal
+
+    for folder in [top] if top != "." else [path for path in stored if "/" not in path and path != "."]:
+        parents = [entries[parent] for parent in map(str, Path(folder).parents) if parent in entries]
+        is_free = not os.path.lexists(copy / folder) and all(stat.S_ISDIR(each.st_mode) for each in parents)
+        is_wanted = stat.S_ISDIR(stored[folder].st_mode) and is_current(folder, stored[folder])
+        if not (is_free and is_wanted and app_tree.is_directory(spare, folder)):
+            continue
+        with app_tree.entry(spare, folder) as source, app_tree.entry(copy, folder, create=True) as target:
+            source.rename(target)
+        for path, status in reversed(app_tree.walk(copy, folder).items()):
+            if not is_current(path, status):
+                (shutil.rmtree if stat.S_ISDIR(status.st_mode) else os.unlink)(copy / path)
+
+
 def _copy(work: Path, copy: Path, entries: Files, skipped: Collection[str], large: Collection[str]) -> None:
     """Copy the entries with their times, by which the inventory knows them. What stays outside gets a mount point."""
     prefixes = tuple(f"{path}/" for path in large)
@@ -126,7 +165,7 @@ def _copy(work: Path, copy: Path, entries: Files, skipped: Collection[str], larg
         if path.startswith(prefixes):
             continue
         if stat.S_ISDIR(status.st_mode):
-            target.mkdir(mode=stat.S_IMODE(status.st_mode) | 0o700)
+            target.mkdir(mode=stat.S_IMODE(status.st_mode) | 0o700, exist_ok=True)
             continue
         if path in large:
             target.touch()
@@ -154,7 +193,7 @@ def _copy_file(source: Path, target: Path, status: os.stat_result) -> None:
 def leave(volumes: Path, names: Collection[str]) -> list[str]:
     """Collect the folders of runs that have ended, and return the ids of the `UNKEPT` folders. It can be repeated.
 
-    They are only renamed, because the next start would have to wait for their deletion.
+    They are only renamed, because the next start can reuse them, and should not wait for their deletion.
     """
     root, unkept = volumes / MOUNT_POINT, []
     for name in sorted(names):
@@ -167,7 +206,7 @@ def leave(volumes: Path, names: Collection[str]) -> list[str]:
                 _copy_back(run, volumes, folder / "work", rest)
             elif _set_aside(folder / "work", rest, root / f"{UNKEPT}.{id_}"):
                 unkept.append(id_)
-        folder.rename(root / f"{SPENT_PREFIX}{id_}")
+        folder.rename(root / spent_name(name))
         if own is not None:
             note_mount(own, None)
     sync_path(root)

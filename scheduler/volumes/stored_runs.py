@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -22,10 +23,13 @@ from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.private_mount import PrivateMount
 from scheduler.volumes import place_checks
 from scheduler.volumes.calls import call
-from scheduler.volumes.folders import STORED_PREFIX, AppFolders, Place
+from scheduler.volumes.folders import STORED_PREFIX, AppFolders, Place, spent_name
 from scheduler.volumes.run_files import VolumeRun
 
 LEDGER_S = 5.0
+
+SPARE_S = 90.0
+"""The time for which a collected folder is kept for the next run."""
 
 
 async def needs_folder(plan: ReplicaPlan, places: Mapping[str, Place]) -> bool:
@@ -38,14 +42,6 @@ async def needs_folder(plan: ReplicaPlan, places: Mapping[str, Place]) -> bool:
         if not await call(place.mount, place_checks.holds_sqlite, spec.path, place.content):
             return True
     return False
-
-
-async def enter(run: VolumeRun, folders: AppFolders) -> VolumeRun:
-    """Make the folder for the first run in a folder of this node."""
-    from scheduler.volumes import stored_folder
-
-    run = replace(run, in_store=STORED_PREFIX + secrets.token_hex(8))
-    return await call(run.mount(folders), stored_folder.enter, run, folders.path)
 
 
 def sharing(run: VolumeRun, others: Collection[VolumeRun]) -> VolumeRun | None:
@@ -70,8 +66,8 @@ def joined_by(run: VolumeRun, folders: AppFolders) -> PrivateMount | None:
     return replace(run.mount(folders), cover=(str(stored), str(own), *run.outside))
 
 
-class EndedFolders:
-    """Collects the folders in a store whose runs have ended, here or on a former primary's node.
+class StoredFolders:
+    """Makes the runs' folders in stores, and collects those whose runs have ended, here or on a former primary's node.
 
     Args:
         note: Adds an event, given its kind and text.
@@ -80,7 +76,8 @@ class EndedFolders:
     def __init__(self, me: NodeId, ledger: Ledger, note: Callable[[str, str], None]) -> None:
         self._me, self._ledger, self._note = me, ledger, note
         self._clean: dict[str, PrivateMount] = {}  # by app, a mount that is known to have none
-        self._with_spent: set[str] = set()
+        self._spent: defaultdict[str, set[str]] = defaultdict(set)  # by app, the names of collected folders
+        self._spares: dict[str, tuple[str, PrivateMount, float]] = {}  # one of those, and the time until it goes too
 
     def expect(self, app: str) -> None:
         """Note that a folder may be left without a run."""
@@ -94,20 +91,40 @@ class EndedFolders:
             return
         used = {run.in_store for run in runs if not run.has_lost_mount()}
         unused = set(await call(mount, place_checks.stored_folders, folders.mount_point)) - used
-        if ended := [name for name in unused if name.startswith(STORED_PREFIX)]:
+        if ended := sorted(name for name in unused if name.startswith(STORED_PREFIX)):
             from scheduler.volumes import stored_folder
 
             for id_ in await call(mount, stored_folder.leave, folders.path, ended):
                 await self._report(app, stored_folder.UNKEPT, id_)
+            self._spares[app] = spent_name(ended[0]), mount, trio.current_time() + SPARE_S
         self._clean[app] = mount
-        if unused:
-            self._with_spent.add(app)
+        self._spent[app] |= {*unused.difference(ended), *map(spent_name, ended)}
+
+    async def enter(self, run: VolumeRun, folders: AppFolders) -> VolumeRun:
+        """Make the folder for the first run in a folder of this node."""
+        from scheduler.volumes import stored_folder
+
+        app, mount = folders.app, run.mount(folders)
+        self.expect(app)
+        spare = self._spare(app, mount)
+        self._spares.pop(app, None)
+        self._spent[app].discard(spare)  # a deletion that went on in the new folder would count as the app's
+        try:
+            run = replace(run, in_store=STORED_PREFIX + secrets.token_hex(8))
+            return await call(mount, stored_folder.enter, run, folders.path, spare)
+        finally:
+            self._spent[app].update(filter(None, [spare]))
+
+    def _spare(self, app: str, mount: PrivateMount) -> str:
+        """Return the name of the collected folder that the next run may reuse, or ""."""
+        name, its_mount, until = self._spares.get(app, ("", mount, 0.0))
+        return name if its_mount == mount and trio.current_time() < until else ""
 
     async def delete_collected(self, app: str, mount: PrivateMount) -> None:
-        """Delete the folders that have been collected. This needs no lock."""
-        if app in self._with_spent:
-            self._with_spent.remove(app)
-            await call(mount, place_checks.delete_spent, Path(mount.path))
+        """Delete the folders that have been collected, apart from the spare one. This needs no lock."""
+        if names := self._spent[app] - {self._spare(app, mount)}:
+            self._spent[app] -= names
+            await call(mount, place_checks.delete_spent, Path(mount.path), names)
 
     async def _report(self, app: str, name: str, id_: str) -> None:
         expires_ms = int(1000 * (time.time() + KEEP_S))

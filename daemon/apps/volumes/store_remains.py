@@ -42,7 +42,7 @@ class StoreRemains:
                 if mount != self._checked.get(app):
                     await self._report_unknown(app)
                     self._checked[app] = mount
-                await context.attachments.ended_folders.delete_collected(app, mount)
+                await context.attachments.stored_folders.delete_collected(app, mount)
 
     def _known(self, *, in_store: bool) -> set[Folder]:
         return self._context.core.ledger.state.volumes.folders_on(self._context.me, in_store=in_store)

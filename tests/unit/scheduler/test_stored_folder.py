@@ -8,6 +8,7 @@ import pytest
 
 from scheduler.runtimes.private_mount import PrivateMount, note_mount
 from scheduler.volumes import merged, run_files, stored_folder
+from scheduler.volumes.folders import spent_name
 from scheduler.volumes.place_checks import delete_spent, holds_sqlite, stored_folders
 from scheduler.volumes.run_files import VolumeRun
 from tests.unit.scheduler.test_volume_files import RELEASE, crashed_database, replica, rows, texts, write
@@ -26,16 +27,16 @@ class Node:
         self.run = VolumeRun("", "", "replica", 1, [FOLDER], str(self.work), [top], **kind)
         self.run = replace(self.run, excluded=[top], replicated=[FOLDER])
 
-    def start(self):
+    def start(self, spare=""):
         self.content.mkdir(parents=True, exist_ok=True)
         name = f".work.{os.urandom(8).hex()}"
-        self.run = stored_folder.enter(replace(self.run, in_store=name), self.volumes)
+        self.run = stored_folder.enter(replace(self.run, in_store=name), self.volumes, spare)
         note_mount(self.work, PrivateMount(1, 1, "", (str(copy := self.store / name / "work"), str(self.work))))
         return copy
 
     def end(self):
         unkept = stored_folder.leave(self.volumes, stored_folders(self.store))
-        delete_spent(self.store)
+        delete_spent(self.store, stored_folders(self.store))
         return unkept
 
     def fail_over(self, other):
@@ -118,3 +119,23 @@ def test_a_large_part_of_the_release_stays_outside_until_the_app_has_written_in_
     node.end()
     assert run_files.uncollected(node.run) == []
     assert texts(node.start())["vendor/data.txt"] == "data" and not node.run.uncovered
+
+
+@pytest.mark.parametrize("top", [".", "static"])
+def test_the_next_run_reuses_only_the_links_that_are_current(tmp_path, top):
+    node, names = Node(tmp_path, top), ("same", "replaced", "gone/file", "shipped-later")
+    write(copy := node.start(), {f"static/{name}": "old" for name in names})
+    crashed_database(copy / "static/app.db")
+    stored_folder.leave(node.volumes, [node.run.in_store])
+    stored = node.content / "static" if top == "." else node.content
+    write(stored, {"replaced": "new"})
+    shutil.rmtree(stored / "gone")
+    node.work = replica(tmp_path, "app-2", {"static/site.css": "new style", "static/shipped-later": "shipped"})
+    node.run = replace(node.run, work=str(node.work))
+    copy = node.start(spent_name(node.run.in_store))
+    assert (stored / "same").stat().st_nlink == 2 and rows(copy / "static/app.db") == [(1,)]
+    expected = {"same": "old", "replaced": "new", "shipped-later": "old", "site.css": "new style"}
+    found = {path.name: path.is_symlink() or path.read_text() for path in (copy / "static").iterdir()}
+    assert found == expected | {"app.db": True}
+    node.end()
+    assert {path.name for path in stored.iterdir()} == {"same", "replaced", "shipped-later", "app.db"}

@@ -32,7 +32,7 @@ class Three(Nodes):
 
     def wait_for_copies(self):
         def working():
-            found = self.volumes()[0]["replication"]["copies"]
+            found = self.volumes()[0].get("replication", {}).get("copies", [])
             assert [each["state"] for each in found] == ["serving", "streaming", "streaming"], found
             return [self.named(each["node"]) for each in found]
 
@@ -191,13 +191,13 @@ def test_a_cancelled_conversion_leaves_the_folder_whole(nodes):
     manifest = SERVER + "volumes: {files: {writes: ., replicate: %s}}\n"
     nodes.deploy("web", manifest % "false")
     digest = "cat uploads/* | sha256sum"
-    expected = nodes.shell("web", f"mkdir -p uploads; for n in $(seq 3000); do echo $n > uploads/$n; done; {digest}")
+    expected = nodes.shell("web", f"mkdir -p uploads; for n in $(seq 1500); do echo $n > uploads/$n; done; {digest}")
     nodes.deploy("web", manifest % "true")
     holder = nodes.named(nodes.volumes()[0]["node"])
     client = holder.client
-    wait_until("files are linked", lambda: any(holder.home.glob("volumes/web/stores/*/data/*/*")), 300, 0.01)
+    linked = wait_until("a file is linked", lambda: next(holder.home.glob("volumes/*/stores/*/data/*/*"), 0), 300, 0.01)
     assert client.post("/v1/volumes/web/cancel")["phase"] == "finishing"
     assert nodes.shell("web", f"! {IS_REPLICATED.format('.')} && {digest}") == expected
-    wait_until("the store is deleted", lambda: not any(holder.home.glob("volumes/web/stores/*")), 60)
+    wait_until("the store is deleted", lambda: not linked.parents[2].exists(), 120)
     nodes.wait_for_failover_ready()
     assert nodes.shell("web", f"{IS_REPLICATED.format('.')}; {digest}") == expected

@@ -43,7 +43,7 @@ class Mesh(Cluster):
         facts = self.facts
 
         class Upgraded:
-            founded = SimpleNamespace(feature_level=31)
+            founded = SimpleNamespace(feature_level=31, recovered_index=0)
 
             def __getattr__(self, name):
                 return getattr(facts, name)

@@ -55,9 +55,6 @@ INSTALLS_MAX = 8
 VOLUMES_MAX, CONTAINER_VOLUMES_MAX = 8, 32
 VOLUME_NAME = r"[a-z0-9]([a-z0-9-]{0,28}[a-z0-9])?"
 
-REPLICATE_BY_DEFAULT = False
-"""The meaning of a volume without the key `replicate`."""
-
 DATABASE = "database:"
 """What the secret with the database access of an app is called, and then by the app: no secret of a user's can be. It
 stands among a release's secrets."""
@@ -253,7 +250,7 @@ class VolumeSpec:
     @property
     def wants_replication(self) -> bool:
         """Whether it is to be replicated where the mesh allows that."""
-        return REPLICATE_BY_DEFAULT if self.replicate is None else self.replicate
+        return self.replicate is not False
 
     @property
     def kind(self) -> str:

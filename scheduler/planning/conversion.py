@@ -36,7 +36,7 @@ def _specs(view: ClusterView, app: str) -> dict[str, VolumeSpec]:
 
 
 def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]:
-    """Return the volumes that belong in the store. One stays there until its manifest says `replicate: false`.
+    """Return the volumes that belong in the store.
 
     The volumes that the manifest does not name join if all others do, because a plain one would prevent a failover.
     """
@@ -49,7 +49,7 @@ def names_to_replicate(view: ClusterView, record: AppVolumes) -> tuple[str, ...]
         if (spec := specs.get(volume.name)) is None:
             belongs = volume.is_replicated or takes_unnamed
         else:
-            belongs = spec.wants_replication or (volume.is_replicated and spec.replicate is None)
+            belongs = spec.wants_replication
         if belongs:
             names.append(volume.name)
     return tuple(names)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Replication
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest
 from scheduler.planning import conversion, sharing, standbys
 from scheduler.planning.model import ClusterView
 from scheduler.planning.placement import ClusterAllocation, Unplaced, landscape_of
@@ -116,15 +115,3 @@ def _why_no_holder(view: ClusterView, landscape: ClusterAllocation, record: AppV
 
 def _stored_names(record: AppVolumes) -> str:
     return ", ".join(f"{record.app}/{each.name}" for each in record.volumes if each.is_replicated)
-
-
-def release_notices(record: AppVolumes, manifest: Manifest) -> list[str]:
-    """Name the replicated volumes for which a release has dropped the key `replicate`."""
-    return [
-        f"the volume {spec.name} stays replicated; `replicate: false` turns it into a plain folder"
-        for spec in manifest.volumes
-        if spec.replicate is None
-        and not spec.wants_replication
-        and (volume := record.volume(spec.name)) is not None
-        and volume.is_replicated
-    ]

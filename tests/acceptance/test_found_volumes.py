@@ -46,7 +46,7 @@ def test_a_move_takes_along_the_data_that_no_look_has_found_yet(node: Daemon, tm
 
 def test_a_move_is_abandoned_for_data_that_comes_after_its_look(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "late-mover")
-    app.deploy("volumes: {data: data}", {"scribe.py": WRITES_AT_ITS_STOP + SOURCE})
+    app.deploy("volumes: {data: {path: data, replicate: false}}", {"scribe.py": WRITES_AT_ITS_STOP + SOURCE})
     run, (replica,) = app.ask("run"), node.client.get("/v1/apps/late-mover")["placed"]
     move = ("volumes", "move", "late-mover", "n2" if replica["node"] == "n1" else "n1")
     done = app.command(*move)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from bench.meshes import scratch
-from scheduler.manifest.manifest import VolumeSpec
 from tests.acceptance.test_replicated_access import IS_REPLICATED, SEED, SERVER, Nodes
 from tests.e2e import images
 from tests.e2e.cluster import cluster, wait_until
@@ -15,7 +14,6 @@ from tests.unit.scheduler_runtime.targets import require_own_network
 
 pytestmark = [pytest.mark.nightly, pytest.mark.deadline(1200)]
 
-needs_default = pytest.mark.skipif(not VolumeSpec("a", "a").wants_replication, reason="replication is not the default")
 needs_images = pytest.mark.skipif(bool(images.missing()), reason=str(images.missing()))
 
 SAVE = "save() { echo $2 > new.tmp; sync new.tmp; mv new.tmp $1; sync .; }; "
@@ -105,7 +103,6 @@ def test_processes_and_jobs_share_file_and_writes_volumes_that_survive_a_failove
     assert nodes.shell("web", "cd uploads; cat release a b") == "release\na\na\n"
 
 
-@needs_default
 def test_volumes_that_a_node_finds_are_replicated(nodes):
     nodes.deploy("web", SERVER)
     nodes.shell("web", "mkdir uploads; echo first > uploads/a")
@@ -120,7 +117,6 @@ def test_volumes_that_a_node_finds_are_replicated(nodes):
     assert nodes.shell("web", f'cat uploads/a; python -c "{SELECT}"') == "first\n14\n"
 
 
-@needs_default
 @needs_images
 def test_a_container_fails_over_with_its_stated_and_its_found_volumes(nodes):
     manifest = "image: test/db\nvolumes: {data: /data}\n"

@@ -77,7 +77,7 @@ def test_an_existing_volume_follows_each_change_of_replicate(mesh):
             wait_until("the owner is asked", lambda: f"`freecloud volumes snapshot {APP}`" in why(node))
             run(node, "volumes", "snapshot", APP)
             wait_for_copies(mesh, 2)
-            assert "stays replicated" in deploy(node, mesh, "")
+            assert "replicated on" in deploy(node, mesh, "")
             assert "takes effect" in deploy(node, mesh, "replicate: false")
             wait_until("the volume is plain", lambda: not is_replicated(node), RECOVERY_S)
             writer.wait_for_more()

@@ -84,7 +84,7 @@ class Clients:
             {key: each.result() for key, each in writers.items()},
         )
 
-    def check(self, node, *, has_volumes=True):
+    def check(self, node):
         with node.host.namespace.entered(), connect(node) as session:
             assert {*self.marks["sql"]} <= {mark for (mark,) in session.execute("SELECT mark FROM marks")}
         assert all(get(node, BUCKET, mark) == mark.encode() * 5000 for mark in self.marks["files"])
@@ -97,7 +97,7 @@ class Clients:
                     break
                 labels |= {each["name"] for each in page}
             assert {*self.marks["gitea"]} <= labels
-        for mark in self.marks["radicale"] if has_volumes else ():
+        for mark in self.marks["radicale"]:
             self._mesh.read("radicale", mark, node)
 
 
@@ -136,7 +136,6 @@ def test_the_programs_outlast_a_cut_two_reboots_and_the_loss_of_the_main_node():
 
         for name in ON_VOLUMES:
             mesh.write(name, "saved", first)
-            run(first, "volumes", "snapshot", name)
         with clients.writing("before the loss", first):
             time.sleep(5)
         mesh.cut_power(first)
@@ -146,6 +145,6 @@ def test_the_programs_outlast_a_cut_two_reboots_and_the_loss_of_the_main_node():
         print(done.out, done.err, f"the takeover took {time.monotonic() - began:.0f} s")
         mesh.wait_until_all_answer(via=second)
         print(f"all programs answered after {time.monotonic() - began:.0f} s")
-        clients.check(second, has_volumes=False)
+        clients.check(second)
         for name in ON_VOLUMES:
             mesh.read(name, "saved", second)

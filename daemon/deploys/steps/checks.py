@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from consensus.ledger.features.volume_records import AppVolumes
 from daemon.apps.projects.processes import listed_apps, main_app_of
 from daemon.apps.volumes import mounts
 from daemon.apps.volumes.mounts import check_sharing
@@ -66,11 +65,6 @@ async def check_draft(services: AppComponents, principal: Principal, draft: Draf
     check_shared_data(services.ledger.state, draft.manifest)
 
 
-def _replicated_volumes(services: AppComponents, draft: Draft) -> AppVolumes | None:
-    record = services.ledger.state.volumes.apps.get(draft.manifest.name)
-    return None if record is None or record.replication is None else record
-
-
 def _check_stays_process(services: AppComponents, manifest: Manifest) -> None:
     """Refuse a separate release of a process, which would lose the secrets of its main app."""
     state, name = services.ledger.state, manifest.name
@@ -109,8 +103,4 @@ def volume_notices(services: AppComponents, draft: Draft) -> list[str]:
     notices = sharing_notices(services.ledger.state, draft.manifest)
     if {draft.manifest.name, draft.manifest.volume_app} & services.ledger.state.volumes.apps.keys():
         notices += release_notices(current_view(services), draft.manifest)
-    if (record := _replicated_volumes(services, draft)) is not None:
-        from scheduler.planning import replication_texts
-
-        notices += replication_texts.release_notices(record, draft.manifest)
     return notices

@@ -1,6 +1,5 @@
 """`freecloud volumes` on an app that keeps notes in SQLite. Each command's JSON is checked against its schema."""
 
-import json
 import sqlite3
 import tarfile
 from contextlib import closing
@@ -40,10 +39,9 @@ def test_notes_survive_a_restart_a_restore_an_import_a_move_and_the_apps_removal
     assert moved["node"] != imported["node"]
     assert moved["downtime_s"] is not None
     assert notes("/notes") == [1, 2, 3, 4]
-    status = node.run("status", "--json").out
-    assert not misfits_printed("status", status)
-    losses = json.loads(status)["tolerance"]["volumes"]
-    assert [each["node"] for each in losses if "notes" in each["lose_writes"]] == [moved["node"]]
+    losses = [{"node": moved["node"], "fail_over": ["notes"], "need_recovery": [], "lose_writes": []}]
+    wait_until("the app could fail over", lambda: node.status()["tolerance"]["volumes"] == losses)
+    assert not misfits_printed("status", node.run("status", "--json").out)
 
     other = next(each for each in mesh.nodes if each.name != moved["node"])
     assert "has the volumes of notes" in other.run("nodes", "remove", moved["node"]).err

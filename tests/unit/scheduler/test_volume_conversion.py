@@ -20,11 +20,11 @@ def kinds(mesh):
     return [(each.kind, each.target, each.names) for each in mesh.begun()]
 
 
-def test_only_volumes_that_ask_for_it_are_converted():
+def test_volumes_are_converted_unless_they_decline():
     assert kinds(Mesh()) == [(OperationKind.CONVERT, ONE, ("data",))]
     assert kinds(Mesh(manifest(BOTH % "false"))) == [(OperationKind.CONVERT, ONE, ("data",))]
-    for volumes in ("{data: data}", "{data: {path: data, replicate: false}}"):
-        assert Mesh(manifest(volumes)).plan().reasons == ()
+    assert kinds(Mesh(manifest("{data: data}"))) == kinds(Mesh())
+    assert Mesh(manifest("{data: {path: data, replicate: false}}")).plan().reasons == ()
     converted = Mesh().replicate()
     assert converted.notes.is_fully_replicated
     assert not converted.plan().entries
@@ -171,13 +171,13 @@ def test_failover_promotes_a_standby_and_recovers_only_the_plain_volume():
     assert not standbys.may_fail_over(mesh.view(), mesh.notes)
 
 
-def test_a_volume_without_the_key_stays_replicated():
-    mesh = Mesh().replicate(TWO)
-    (notice,) = replication_texts.release_notices(mesh.notes, manifest("{data: data}"))
-    assert "stays replicated" in notice
-    mesh.deploy(manifest("{data: data}"))
-    mesh.settle()
-    assert mesh.notes.operation is None
+def test_by_default_only_what_the_owner_can_change_is_a_warning():
+    assert Mesh(manifest("{data: data}"), nodes=1).plan().reasons == ()
+    mesh = Mesh(manifest("{data: {path: data, snapshots: off}}"))
+    assert "`snapshots: off`" in replication_texts.summary(mesh.view(), mesh.notes)[1][0]
+    mesh.why_no_mount[ONE] = "/dev/fuse does not exist"
+    notices, warnings = replication_texts.summary(mesh.view(), mesh.notes)
+    assert "/dev/fuse does not exist" in notices[0] and not warnings
 
 
 def test_a_nearly_full_node_keeps_its_plain_folders():

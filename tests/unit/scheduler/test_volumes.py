@@ -30,7 +30,7 @@ def test_volumes_survive_the_stored_form_and_the_form_of_settings():
 def test_replicate_is_unset_true_or_false_in_every_form(stated, value):
     manifest = parse(HEAD + f"volumes: {{data: {{path: data{stated}}}}}\n")
     assert manifest.volumes[0].replicate is value
-    assert manifest.volumes[0].wants_replication is bool(value)
+    assert manifest.volumes[0].wants_replication is (value is not False)
     assert level_of(manifest.volumes) == (0 if value is None else 31)
     assert decode_manifest(encode_manifest(manifest)) == manifest
     assert parse(unflatten("notes", {"command": "serve", "volumes": settings_of(manifest)["volumes"]})) == manifest

@@ -91,14 +91,17 @@ it("shows the stores of a replicated volume, and those that were kept", () => {
   expect(textOf(listing({ why_not_replicated: "n1 has no FUSE" }))).toContain("is not replicatedn1 has no FUSE");
 });
 
-it("turns the replication of a volume on, and keeps its other keys", async () => {
+it("turns the replication of a volume off and on, and keeps its other keys", async () => {
   const onChange = vi.fn();
-  const value = "{data: {path: data, size: 2Gi}, own: {writes: .}}";
+  const value = "{data: {path: data, size: 2Gi}, own: {writes: ., replicate: off}}";
   render(<VolumesEditor app="notes" value={value} initial={value} isContainer={false} onChange={onChange} />);
-  expect(screen.queryByLabelText("Replicate volume own")).toBeNull();
   await userEvent.click(screen.getByLabelText("Replicate volume data"));
-  const data = { path: "data", size: "2Gi", replicate: "true" };
-  expect(onChange).toHaveBeenCalledWith(JSON.stringify({ data, own: { writes: "." } }));
+  const data = { path: "data", size: "2Gi", replicate: "false" };
+  expect(onChange).toHaveBeenLastCalledWith(JSON.stringify({ data, own: { writes: ".", replicate: "off" } }));
+  await userEvent.click(screen.getByLabelText("Replicate volume own"));
+  expect(onChange).toHaveBeenLastCalledWith(
+    JSON.stringify({ data: { path: "data", size: "2Gi" }, own: { writes: "." } }),
+  );
 });
 
 async function restore(...lines: object[]) {

@@ -63,16 +63,14 @@ export function VolumesEditor({ app, value, initial, isContainer, isLocked, inUs
               <span className="grow wrap-anywhere">
                 <Code>{volume.name}</Code> keeps {describeVolume(volume)}
               </span>
-              {volume.kind !== "writes" && (
-                <Checkbox
-                  label="Replicate"
-                  aria-label={`Replicate volume ${volume.name}`}
-                  className="shrink-0"
-                  checked={isReplicated(volume)}
-                  disabled={isLocked}
-                  onChange={() => onChange(textOfVolumes(withReplication(volumes, volume.name, !isReplicated(volume))))}
-                />
-              )}
+              <Checkbox
+                label="Replicate"
+                aria-label={`Replicate volume ${volume.name}`}
+                className="shrink-0"
+                checked={isReplicated(volume)}
+                disabled={isLocked}
+                onChange={() => onChange(textOfVolumes(withReplication(volumes, volume.name, !isReplicated(volume))))}
+              />
               {!inUse.includes(volume.name) && (
                 <Button
                   variant="ghost"

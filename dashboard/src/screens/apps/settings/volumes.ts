@@ -40,14 +40,16 @@ export function withVolume(volumes: VolumeEntry[], added: Omit<VolumeEntry, "opt
 }
 
 export function isReplicated({ options }: VolumeEntry): boolean {
-  return ["true", "yes", "on"].includes(options.replicate?.toLowerCase() ?? "");
+  return !["false", "no", "off", "never"].includes(options.replicate?.toLowerCase() ?? "");
 }
 
-/** Turn the replication of one volume on or off. */
+/** Turn the replication of one volume off, or return it to the default. */
 export function withReplication(volumes: VolumeEntry[], name: string, isOn: boolean): VolumeEntry[] {
-  return volumes.map((volume) =>
-    volume.name === name ? { ...volume, options: { ...volume.options, replicate: String(isOn) } } : volume,
-  );
+  return volumes.map((volume) => {
+    if (volume.name !== name) return volume;
+    const options = Object.fromEntries(Object.entries(volume.options).filter(([key]) => key !== "replicate"));
+    return { ...volume, options: isOn ? options : { ...options, replicate: "false" } };
+  });
 }
 
 /** Say what a volume keeps. */

@@ -90,7 +90,7 @@ def _sample(name: str, primary: int, inputs: Path, folder: Path, servers: list[i
     """Run a workload in a new folder. Return the time of one operation, and the servers' CPU time for the whole run."""
     _seen_by(primary, folder).mkdir()
     cpu_before = sum(map(cpu_s, servers))
-    command = [sys.executable, "-P", volume_workloads.__file__, name, str(primary), folder, inputs]
+    command = [sys.executable, "-P", volume_workloads.__file__, name, str(primary), str(folder), str(inputs)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WORKLOAD_S_MAX)
     if done.returncode:
         raise NotMeasuredError(f"{name} failed in {folder}: {done.stderr[-400:]}")

@@ -33,6 +33,8 @@ ROW_BYTES = 512
 """Claimed for an inode or a name in meta.db."""
 
 ORPHANS_PER_QUERY = 1024
+FRESH_NS = 60 * 10**9
+"""A sync of an older file does not make its deletion wait. A snapshot syncs all files, and `rm -r` would be slow."""
 
 
 class Refusal(Exception):
@@ -71,7 +73,7 @@ class Files:
         self._open_orphans: set[int] = set()
         self.closed_orphans = array("Q")
         """Inodes without a name or a reference of the kernel, which wait for `drop_orphan`."""
-        self._synced = InodeSet()
+        self._synced, self._synced_fresh = InodeSet(), InodeSet()
         self._first_new = self._meta.next_inode  # an earlier primary may have synced the inodes before this one
         self.needs_commit = False
         """Set by an operation whose answer must wait like that of `fsync`. The server resets it."""
@@ -150,6 +152,7 @@ class Files:
         self._copy.change_name(RemoveName(parent, name))
         self._touch_directory(directory, now, -S_ISDIR(inode.mode))
         self._drop_link(inode, now)
+        self.needs_commit |= inode.number in self._synced_fresh
 
     def rename(self, parent: int, name: bytes, new_parent: int, new_name: bytes, *, may_replace: bool) -> None:
         inode, replaced = self._existing(parent, name), self.lookup(new_parent, new_name)
@@ -166,6 +169,7 @@ class Files:
         self._move(inode, new_parent, new_name, now)
         if replaced is not None:
             self._drop_link(replaced, now)
+            self.needs_commit |= replaced.number in self._synced
             gained -= S_ISDIR(replaced.mode)
         self._touch_directories(source, -S_ISDIR(inode.mode), target, gained, now)
 
@@ -187,8 +191,6 @@ class Files:
     def _drop_link(self, inode: Inode, now: int) -> None:
         links = 0 if S_ISDIR(inode.mode) else inode.links - 1
         self._copy.set_inode(inode._replace(links=links, changed=now))
-        if inode.number in self._synced:
-            self.needs_commit = True
         if links == 0 and inode.number in self.lookups:
             self._open_orphans.add(inode.number)
         elif links == 0:
@@ -218,10 +220,13 @@ class Files:
     def drop_orphan(self) -> None:
         number = self.closed_orphans.pop()
         self._synced.discard(number)
+        self._synced_fresh.discard(number)
         self._copy.drop_inode(number)
 
     def sync(self, number: int) -> None:
         """Wait for a commit now, and when the file is deleted or renamed: SQLite commits by deleting its journal."""
+        if time_ns() - self._copy.inode(number).changed < FRESH_NS:
+            self._synced_fresh.add(number)
         self._synced.add(number)
         self.needs_commit = True
 

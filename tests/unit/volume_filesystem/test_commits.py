@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,8 +17,9 @@ import pytest
 from scheduler.volumes.filesystem.requests import BACKGROUND_REQUESTS_MAX
 from scheduler.volumes.store.data_files import path_of
 from tests.tiers import sized
+from tests.unit.volume_filesystem.driver import open_store
 from tests.unit.volume_filesystem.mounts import NEEDS_ROOT, Mounted, wait_until
-from tests.unit.volume_store.model import flip
+from tests.unit.volume_store.model import commit, flip, new_file
 
 pytestmark = [pytest.mark.integration, NEEDS_ROOT]
 
@@ -118,6 +120,16 @@ def test_a_synced_file_is_remembered_after_many_others_and_after_a_restart(
     assert_waits(os.unlink, mounted.path / "journal")
     mounted.crash_and_restart()
     assert_waits(os.rename, mounted.path / "temporary", mounted.path / "final")
+
+
+def test_a_sync_of_an_old_file_does_not_make_its_deletion_wait(tmp_path: Path, pool: ThreadPoolExecutor) -> None:
+    with closing(open_store(tmp_path / "store")) as store:
+        commit(store, new_file(2, b"old", b"from 1970"))
+    with Mounted(tmp_path) as mounted:
+        sync(mounted.path / "old")
+        mounted.send("hold")
+        pool.submit(os.unlink, mounted.path / "old").result(10)
+        assert mounted.send()["held_frames"]
 
 
 def test_a_crash_keeps_committed_changes_and_drops_the_others_and_open_orphans(mounted: Mounted) -> None:

@@ -21,6 +21,7 @@ import pytest
 from bench.meshes import scratch
 from cli.demo import demo
 from daemon.config.home import Home
+from mesh.loop.linux_calls import sync_file_system
 from tests.e2e import asynchronous_volumes
 from tests.e2e.cluster import wait_until
 from tests.e2e.leftovers import kill_members, members_in, node_id, remove_groups
@@ -140,6 +141,7 @@ def suffering(mesh, victim, fault, rng):
         elif fault == "kill member":
             send_signal(members_in(victim.home), signal.SIGKILL)
         elif fault == "fill disk":
+            stack.callback(sync_file_system, victim.home)  # or the next power cut would bring the filler back
             stack.callback(fill(victim.home).unlink)
         elif fault == "freeze disk":
             PowerDisk(victim.home).freeze()

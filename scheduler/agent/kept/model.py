@@ -119,6 +119,8 @@ def expects_successor(state: LedgerState, me: NodeId, plan: ReplicaPlan) -> bool
         return False
     if me in state.members and state.members[me].status is MemberStatus.DRAINING:
         return False
+    if volume_folders(state, plan) and state.volumes.apps[plan.volume_app].node != me:
+        return False  # if the volumes return, this folder's files are older than theirs, and must not replace them
     if plan.release != app.current:  # a rollout that fails returns to it
         return app.state is not ReleaseState.STABLE and plan.release == app.previous_stable
     if (manifest := current_manifest(state, plan.app)) is None:

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 import os
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from scheduler.agent.kept import layers
-from scheduler.agent.kept.model import KEEP_S, LARGE_BYTES, PER_APP_MAX, PER_NODE_MAX, SetAside, due_to_go
+from scheduler.agent.kept.model import (
+    KEEP_S,
+    LARGE_BYTES,
+    PER_APP_MAX,
+    PER_NODE_MAX,
+    SetAside,
+    due_to_go,
+    expects_successor,
+)
 
 SCRATCH = ("tmp/upload", "run/nginx.pid", "var/cache/apt/list", "var/log/app/out", "etc/hosts", "app/server.log")
 
@@ -68,3 +77,13 @@ def test_a_disk_that_is_nearly_full_loses_the_largest_files_and_no_small_ones():
     assert due_to_go(kept, 0, is_disk_low=False) == {}
     assert list(due_to_go(kept, 0, is_disk_low=True)) == ["2"]
     assert due_to_go(kept[:1], 0, is_disk_low=True) == {}
+
+
+@pytest.mark.parametrize(("home", "expected"), [("n1", True), ("n2", False)])
+def test_the_folder_of_a_stopped_app_waits_only_on_the_node_of_its_volumes(monkeypatch, home, expected):
+    monkeypatch.setattr("scheduler.agent.kept.model.current_manifest", Mock())
+    plan = Mock(app="web", volume_app="web", replica_id="web-1", release=1, bundle="b", volumes=[Mock()])
+    state = MagicMock(apps={"web": Mock(next_replica=3, current=1)}, releases={("web", 1): Mock(bundle="b")})
+    state.volumes.apps = {"web": Mock(node=home)}
+    state.runs.is_stopped.return_value = True
+    assert expects_successor(state, "n1", plan) is expected

@@ -148,7 +148,7 @@ def test_a_drained_standby_can_be_removed_and_each_command_names_the_stores(mesh
     with logs_on_failure(mesh):
         primary, standby, last = start(mesh, 3)
         ask(primary, APP, "/add/1")
-        assert "failover is automatic" in ok(last, "apps", "show", APP).out
+        wait_until("it has heard the stores", lambda: "failover is automatic" in ok(last, "apps", "show", APP).out)
         assert "this node can mount replicated volumes" in last.run("doctor").out
         checked = wait_until("the primary can stop", lambda: ok(primary, "health", "--can-stop"), 120)
         assert "notes starts again on a standby" in checked.out + checked.err

@@ -1,7 +1,9 @@
-"""The export of a kept store succeeds only if it has all of the volume."""
+"""A store can be inspected beside its member, and its export succeeds only if it has all of the volume."""
 
 import io
 import stat
+import subprocess
+import sys
 import tarfile
 
 import pytest
@@ -42,3 +44,14 @@ def test_the_export_of_a_damaged_store_fails(monkeypatch, tmp_path):
 def test_a_store_with_the_folder_of_a_run_must_be_extracted(monkeypatch, tmp_path):
     with pytest.raises(ConflictError, match="volumes extract"):
         export(monkeypatch, tmp_path / "store", b".work.1")
+
+
+def test_another_process_lists_the_folders_of_an_open_store_and_changes_nothing(tmp_path):
+    store, name = new_store(folder := tmp_path / "store"), b"data." + b"a" * 16
+    commit(store, [SetName(ROOT, name, 2), Inode(2, stat.S_IFDIR | 0o700, 0, 0, 2, 4096, 0, 0, 0, 0, ROOT)])
+    store.checkpoint()
+    before = {each: (each.stat().st_size, each.stat().st_mtime_ns) for each in folder.iterdir()}
+    script = f"from {child.__name__} import *; print(*read_contents(Path({str(folder)!r})).folders)"
+    assert subprocess.check_output([sys.executable, "-c", script], timeout=60).strip() == name
+    assert {each: (each.stat().st_size, each.stat().st_mtime_ns) for each in folder.iterdir()} == before
+    store.close()

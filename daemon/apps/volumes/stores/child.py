@@ -22,6 +22,7 @@ from scheduler.volumes.store.store import LOG, META
 
 FOLDER = re.compile(rb"[a-z0-9-]{1,40}\.[0-9a-f]{16}")
 FOLDERS_MAX = 1024
+READS_MAX = 20
 PIECE_BYTES = 64 * 1024
 
 
@@ -46,16 +47,34 @@ def read_contents(store: Path) -> Contents:
                     changed_ns = max(changed_ns, change.changed)
                 elif isinstance(change, SetName | RemoveName) and change.parent == ROOT:
                     names[change.name] = type(change) is SetName
-    try:
-        with closing(sqlite3.connect(f"{(store / META).as_uri()}?mode=ro", uri=True)) as meta:
-            for (name,) in meta.execute("SELECT name FROM names WHERE parent = ?", (ROOT,)):
-                names.setdefault(name, True)
-            changed_ns = max(changed_ns, meta.execute("SELECT max(changed) FROM inodes").fetchone()[0] or 0)
-    except sqlite3.Error as error:
-        raise DamagedError(f"cannot read {store / META}", why=str(error)) from error
+    stored_names, stored_ns = _read_meta(store)
+    names, changed_ns = dict.fromkeys(stored_names, True) | names, max(changed_ns, stored_ns)
     folders = sorted(name.decode() for name, exists in names.items() if exists and FOLDER.fullmatch(name))
     has_run_folder = any(exists and name.startswith(STORED_PREFIX.encode()) for name, exists in names.items())
     return Contents(folders[:FOLDERS_MAX], changed_ns // 1_000_000, has_run_folder)
+
+
+def _read_meta(store: Path) -> tuple[list[bytes], int]:
+    """Return the root's names and the last change. A running member locks meta.db, so this reads without a lock."""
+
+    def versions() -> list[int]:
+        return [each.stat().st_mtime_ns for each in sorted(store.glob(f"{META}*"))]
+
+    why = "it keeps changing"
+    for _ in range(READS_MAX):
+        before = versions()
+        try:
+            with closing(sqlite3.connect(f"{(store / META).as_uri()}?mode=ro&vfs=unix-none", uri=True)) as meta:
+                meta.setconfig(sqlite3.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE)  # or it could delete the member's WAL
+                meta.execute("PRAGMA locking_mode = EXCLUSIVE")  # for an index of the WAL in memory
+                names = [name for (name,) in meta.execute("SELECT name FROM names WHERE parent = ?", (ROOT,))]
+                (changed_ns,) = meta.execute("SELECT max(changed) FROM inodes").fetchone()
+        except sqlite3.Error as error:
+            why = str(error)
+        else:
+            if versions() == before:
+                return names, changed_ns or 0
+    raise DamagedError(f"cannot read {store / META}", why=why)
 
 
 def describe(store: Path, group: str) -> dict[str, Any]:

@@ -90,7 +90,7 @@ def test_the_last_node_of_three_continues_from_its_store(mesh):
         wait_until("any node can be lost", lambda: len(last.status()["tolerance"]["can_lose"]) == 3)
         assert "is up" in refusal(last, "volumes", "recover", APP, "--yes")
         standby.destroy()  # so that the last node has to acknowledge every write
-        wait_until("the primary is needed", lambda: last.status()["tolerance"].get("volumes_need") == [primary.name])
+        wait_until("it is needed", lambda: last.status().get("tolerance", {}).get("volumes_need") == [primary.name])
         with Writer(mesh, APP, per_node=True) as writer:
             writer.wait_for_more()
             primary.destroy()

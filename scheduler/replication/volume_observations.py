@@ -19,7 +19,7 @@ RESTART_S = 60.0
 """The longest time for which an announced restart of its daemon excuses the silence of a primary's node."""
 
 FAR_MS = 20
-"""The round trip above which a standby gives way to a nearer node."""
+"""The round trip above which a standby is replaced by one on a nearer node."""
 
 NEAR_MS = 10
 """Round trips count as equal in steps of this size."""

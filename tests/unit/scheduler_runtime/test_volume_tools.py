@@ -52,6 +52,8 @@ def fill(folder):
     (folder / "python").symlink_to("/usr/bin/python3")
     (folder / "closed").mkdir()
     (folder / "closed/read-only").write_text("fixed")
+    os.setxattr(folder / "closed/read-only", "user.checksum", b"\x00\xff\n")
+    os.setxattr(folder / "closed", "user.tag", "é".encode())
     (folder / "closed/read-only").chmod(0o444)
     (folder / "closed").chmod(0o555)
     os.mkfifo(folder / "pipe")
@@ -67,6 +69,7 @@ async def test_a_volume_moves_to_another_user_with_the_writes_before_the_pause(o
     assert first.size_bytes == (3 << 20) + 11
     moved = await target.restore(first.snapshot)
     assert contents(moved) == contents(data)
+    assert os.getxattr(moved / "closed/read-only", "user.checksum") == b"\x00\xff\n"
     assert (moved.stat().st_uid, moved.stat().st_mode & 0o777) == (target.owner or os.getuid(), 0o700)
     expected = {}
 
@@ -75,6 +78,7 @@ async def test_a_volume_moves_to_another_user_with_the_writes_before_the_pause(o
         overwrite(data / "database", b"the last write")
         shutil.rmtree(data / "sub")
         (data / "sub").symlink_to("closed")
+        os.removexattr(data / "closed", "user.tag")
         rig.give(data)
         expected.update(contents(data))
         yield
@@ -85,6 +89,7 @@ async def test_a_volume_moves_to_another_user_with_the_writes_before_the_pause(o
     assert contents(moved) == expected
     with tarfile.open(fileobj=io.BytesIO(await rig.dump(second.snapshot))) as archive:
         assert archive.extractfile("database").read() == (data / "database").read_bytes()
+        assert "SCHILY.xattr.user.checksum" in archive.getmember("closed/read-only").pax_headers
     assert [path.name for path in rig.job.folder.iterdir()] == ["scratch"]
 
 

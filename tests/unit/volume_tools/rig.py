@@ -11,6 +11,7 @@ from daemon.apps.volumes.rest_server import serve_repository
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.runtime import NodeAppLimits
 from scheduler.volumes.tools.tools import Job, Source, VolumeTools
+from scheduler.volumes.tools.worker import attributes
 from scheduler.volumes.tools.worker.tree import remove, scan
 from tests.tools.restic import programs, require_restic
 from tests.unit.scheduler_runtime.rungs import GROUPS
@@ -46,7 +47,8 @@ def contents(folder, *, exact_times=True):
                 content = hashlib.file_digest(file, "sha256").hexdigest(), first_names.setdefault(entry.identity, path)
         elif stat.S_ISLNK(entry.mode):
             content = os.readlink(folder / path)  # noqa: PTH115
-        described[path] = (oct(entry.mode), entry.mtime_ns if exact_times else round(entry.mtime_ns / 1e9, 3), content)
+        mtime = entry.mtime_ns if exact_times else round(entry.mtime_ns / 1e9, 3)
+        described[path] = (oct(entry.mode), mtime, content, attributes.read(str(folder / path)))
     return described
 
 
@@ -66,7 +68,7 @@ def change_at_random(folder, rng):
     def is_plain(path):
         return not any(each.is_symlink() for each in (path, *path.parents)) and not path.is_fifo()
 
-    path, other, action = pick(), pick(), rng.randrange(12)
+    path, other, action = pick(), pick(), rng.randrange(14)
     if not is_plain(path.parent) or not is_plain(other) or (action < 5 and not is_plain(path)):
         return
     with suppress(OSError):  # many changes do not fit the tree
@@ -83,6 +85,8 @@ def change_at_random(folder, rng):
             lambda: path.symlink_to(rng.choice(("a", "../b", "missing"))),
             lambda: os.mkfifo(path) if rng.random() < 0.2 else None,
             lambda: remove(str(path)),
+            lambda: os.setxattr(path, f"user.{rng.choice('xy')}", rng.randbytes(3), follow_symlinks=False),
+            lambda: os.removexattr(path, "user.x", follow_symlinks=False),
         ][action]()
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
 
-from scheduler.volumes.tools.worker import marks, tree
+from scheduler.volumes.tools.worker import attributes, marks, tree
 from scheduler.volumes.tools.worker.copying import write_at
 from scheduler.volumes.tools.worker.protocol import USAGE, WorkerError, mebibytes, quoted
 from scheduler.volumes.tools.worker.settling import sync_file_system
@@ -184,6 +184,7 @@ class _Unpacker:
             mark = member.pax_headers.get("comment")
             if parts:
                 self._directories[parts] = _metadata(member)
+                attributes.write(str(path), attributes.from_pax(member.pax_headers))
             elif self._ownership and mark in (marks.EXACT, marks.FOREIGN):
                 self._ownership, self.is_exact = (member.uid, member.gid, member.mode), mark == marks.EXACT
             elif not self.is_exact:
@@ -202,6 +203,7 @@ class _Unpacker:
             os.mkfifo(path, 0o600)
         elif member.isreg():
             self._write(member, path)
+            attributes.write(str(path), attributes.from_pax(member.pax_headers))
         else:
             raise _refusal("it is a device" if member.isdev() else f"its type {member.type!r} is not supported")
         self._set_metadata(path, _metadata(member), is_link=member.issym())
@@ -312,6 +314,7 @@ def pack(folder: str, stream: IO[bytes], *, keeps_owners: bool = False, is_forei
         member.mode, member.mtime = stat.S_IMODE(entry.mode), entry.mtime_ns / 1e9
         if keeps_owners:
             member.uid, member.gid = entry.uid, entry.gid
+        member.pax_headers = attributes.to_pax(attributes.read(f"{folder}/{path}"))
         if not entry.is_file:
             member.type = tarfile.DIRTYPE if entry.is_directory else tarfile.FIFOTYPE
             if stat.S_ISLNK(entry.mode):

@@ -14,7 +14,7 @@ import stat
 import time
 from contextlib import suppress
 
-from scheduler.volumes.tools.worker import copying
+from scheduler.volumes.tools.worker import attributes, copying
 from scheduler.volumes.tools.worker.protocol import DISK, WorkerError, mebibytes, quoted
 from scheduler.volumes.tools.worker.settling import Stamps, flush_mappings, settle, take_notes, write_notes
 from scheduler.volumes.tools.worker.tree import GONE, Entry, entry_of, fingerprint, opened, scan, scan_unlocked
@@ -145,10 +145,10 @@ class Mirror:
                 if copy is not None and copy.identity in claimed:
                     self._discard(path)
                 self._copy_file(source, path, entry, is_paused=is_paused)
-            self._set_metadata(target, entry)
+            self._set_metadata(path, entry)
         else:
             self._copy_special(path, entry)
-            self._set_metadata(target, entry)
+            self._set_metadata(path, entry)
         self._copies[path] = entry_of(os.lstat(target))
         if entry.is_file:
             leaders.setdefault(entry.identity, path)
@@ -195,7 +195,10 @@ class Mirror:
             self._discard(path)
             os.symlink(text, self._writable(path))
 
-    def _set_metadata(self, target: str, entry: Entry) -> None:
+    def _set_metadata(self, path: str, entry: Entry) -> None:
+        target = f"{self.path}/{path}"
+        if entry.is_file or entry.is_directory:
+            self.is_modified |= attributes.write(target, attributes.read(f"{self._folder}/{path}"))
         found = os.lstat(target)
         if self._keeps_owners and (found.st_uid, found.st_gid) != (entry.uid, entry.gid):
             os.chown(target, entry.uid, entry.gid, follow_symlinks=False)
@@ -210,7 +213,7 @@ class Mirror:
     def _finish_directories(self) -> None:
         for path in sorted(self._touched, reverse=True):
             if path in self._copies and self._copies[path].is_directory:
-                self._set_metadata(f"{self.path}/{path}", self.entries[path])
+                self._set_metadata(path, self.entries[path])
                 self._copies[path] = entry_of(os.lstat(f"{self.path}/{path}"))
         self._touched.clear()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import stat
 from pathlib import Path
 
 from mesh.loop.linux_calls import sync_file_system
@@ -28,4 +29,5 @@ def _take_over(path: Path, owner: os.stat_result) -> None:
     found = path.lstat()
     if (found.st_uid, found.st_gid) != (owner.st_uid, owner.st_gid):
         os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
-    path.chmod(0o600)  # this also clears the mask of an access control list
+    if stat.S_IMODE(found.st_mode) != 0o600:  # so a process that was ended has not worked in vain
+        path.chmod(0o600)  # this also clears the mask of an access control list

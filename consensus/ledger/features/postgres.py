@@ -151,7 +151,8 @@ class PostgresState:
         if after is None or (after.is_star and self._facts().founded.feature_level < STAR_LEVEL):
             return conflict(WHAT, f"the step {step.value} is not safe in its current state")
         has_data = server.origin is Origin.EXISTING
-        self._retire(rules.retired_by_step(server, after, change.member_change, context.time_ms, has_data=has_data))
+        retired = rules.retired_by_step(server, after, change.member_change, context.time_ms, has_data=has_data)
+        self._retire(rules.keep_unchecked(retired, server.members, self._facts().founded.recovered_index))
         self.server = rules.as_revision(server, after, change.reason, context.time_ms)
         return done()
 
@@ -167,7 +168,9 @@ class PostgresState:
         elif refusal := self._refuse_new(member):
             return refusal
         earlier, self.retired = self.retired, ()
-        self._retire(rules.retired_after_recovery(earlier, server, member.id, context.time_ms))
+        retired = rules.retired_after_recovery(earlier, server, member.id, context.time_ms)
+        joiners = set(server.members) - set(server.copies)
+        self._retire(rules.keep_unchecked(retired, joiners, self._facts().founded.recovered_index))
         generation = server.generation + (member.id != server.primary.id)
         after = rules.after_recovery(server, member, context.time_ms)
         self.server = replace(after, origin=change.origin, generation=generation)

@@ -14,6 +14,7 @@ from consensus.ledger.features.replica_sets import CHAIN_MAX, Keep, Member, Memb
 from consensus.ledger.features.volume_records import Replication
 
 REASON_CHARACTERS_MAX = 300
+BEFORE_RECOVERY = "the mesh was recovered from a log that may lack a promotion of this copy"
 
 
 def after_step[S: (Server, Replication)](group: S, change: MemberChange, index: int) -> S | None:
@@ -123,6 +124,15 @@ def retired_by_step(
             yield Retired(gone.id, gone.node, Keep.UNTIL_IN_SYNC, now_ms, awaits_replica=True)
         else:
             yield Retired(gone.id, gone.node, Keep.UNTIL_IN_SYNC if has_data and not after.in_sync else Keep.NO, now_ms)
+
+
+def keep_unchecked(retired: Iterable[Retired], members: Iterable[Member], recovered_index: int) -> list[Retired]:
+    """Keep the files of members from before the last recovery of the mesh. Any of them may have been the primary."""
+    older = {each.id for each in members if each.index < recovered_index}
+    return [
+        replace(each, keep=Keep.ALWAYS, reason=each.reason or BEFORE_RECOVERY) if each.id in older else each
+        for each in retired
+    ]
 
 
 def why_not_confirmed(group: ReplicaSet, primary: tuple[str, str], epoch: int) -> str:

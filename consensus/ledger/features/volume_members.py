@@ -33,7 +33,6 @@ from mesh.names import NodeId
 RETIRED_MAX = 4096
 
 NOT_ALL = "some of its volumes are not replicated"
-BEFORE_RECOVERY = "the mesh was recovered from a log that may lack a promotion of this store"
 
 
 class StoreMembers:
@@ -87,12 +86,7 @@ class StoreMembers:
         return rules.as_revision(group, after, change.reason, context.time_ms)
 
     def _keep_unchecked(self, retired: Iterable[Retired], members: Iterable[Member]) -> list[Retired]:
-        """Keep the stores of members from before a recovery of the mesh. Any of them may have been the primary."""
-        older = {each.id for each in members if each.index < self._facts().founded.recovered_index}
-        return [
-            replace(each, keep=Keep.ALWAYS, reason=each.reason or BEFORE_RECOVERY) if each.id in older else each
-            for each in retired
-        ]
+        return rules.keep_unchecked(retired, members, self._facts().founded.recovered_index)
 
     def _refuse_new(self, record: AppVolumes, group: Replication, member: Member) -> Refused | None:
         if not re.fullmatch(ID, member.id) or member.id in (each.id for each in group.members):

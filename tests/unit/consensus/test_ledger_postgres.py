@@ -30,7 +30,7 @@ from consensus.ledger.features.postgres_records import (
     for_postgres,
 )
 from consensus.ledger.features.replica_sets import Keep, Member, Step
-from consensus.ledger.ledger_entries import Admit, ForPart, OpenSession, RaiseFeatureLevel, RemoveMember
+from consensus.ledger.ledger_entries import Admit, ForPart, OpenEpoch, OpenSession, RaiseFeatureLevel, RemoveMember
 from consensus.ledger.ledger_state import LedgerState
 from mesh.errors import DamagedError
 from tests.unit.consensus.test_ledger_state import Script, code, member
@@ -128,6 +128,14 @@ def test_an_unsafe_step_changes_nothing(step, letter):
     mesh = Mesh()
     before = mesh.state.server
     assert mesh.step(step, letter) == "conflict" and mesh.state.server == before
+
+
+def test_a_copy_from_before_a_recovery_of_the_mesh_is_kept():
+    mesh = Mesh(level=PAIR_LEVEL)
+    mesh.script.say(OpenEpoch(2, "of a test"))
+    assert mesh.step(Step.REMOVE, "c") == mesh.confirm() == "done"
+    assert mesh.step(Step.COPY, "d") == mesh.step(Step.REMOVE, "d") == "done"
+    assert mesh.retired == {"c": Keep.ALWAYS, "d": Keep.NO}
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,9 @@ RECOVER_TIMEOUT_S = 60.0
 """Twice what the daemon takes at most."""
 
 REJOIN_S = 60.0
+SUSPICION_S = 20.0
+"""A node that has just died still counts as alive for some seconds."""
+
 POLL_S = 0.2
 HERE = ("alive", "draining")
 
@@ -116,11 +119,8 @@ def _offer_replacement(options: argparse.Namespace, client: Client, plan: Recove
     def agrees(question: str) -> bool:
         return options.replace or prompts.confirm(question, default=False)
 
-    survivors = {survivor["id"] for survivor in plan["survivors"]}
     try:
-        nodes: list[Node] = client.get("/v1/nodes")["nodes"]
-        absent = [node for node in nodes if node["id"] not in survivors and node["state"] not in HERE]
-        lost = [node for node in absent if node["role"] != "guest" and not node["part_time"]]
+        lost = _lost_nodes(client, {survivor["id"] for survivor in plan["survivors"]})
         if options.yes and not options.replace:  # a script must not wait for a plan, which checks all files
             for node in lost:
                 name_the_command(node["name"])
@@ -131,6 +131,19 @@ def _offer_replacement(options: argparse.Namespace, client: Client, plan: Recove
         if options.replace:
             raise
         output.warn(f"the mesh is recovered, but its lost nodes are not replaced: {error}")
+
+
+def _lost_nodes(client: Client, survivors: set[str]) -> list[Node]:
+    """List the always-on nodes that did not take part in the recovery, and have not returned since."""
+    limit = time.monotonic() + SUSPICION_S
+    while True:
+        nodes: list[Node] = client.get("/v1/nodes")["nodes"]
+        always_on = [node for node in nodes if node["role"] != "guest" and not node["part_time"]]
+        others = [node for node in always_on if node["id"] not in survivors]
+        lost = [node for node in others if node["state"] not in HERE]
+        if lost == others or time.monotonic() >= limit:
+            return lost
+        time.sleep(POLL_S)
 
 
 def _statuses(client: Client) -> Iterator[Status]:

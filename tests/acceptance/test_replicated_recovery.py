@@ -43,10 +43,6 @@ def listed(node):
     return done.json
 
 
-def node_states(node):
-    return [each["state"] for each in node.client.get("/v1/nodes")["nodes"]]
-
-
 def exported_notes(node, store, archive):
     ok(node, "volumes", "export", APP, "--set-aside", store["id"], "-o", str(archive))
     with tarfile.open(archive) as tar:
@@ -98,7 +94,6 @@ def test_the_last_node_of_three_continues_from_its_store(mesh):
         with Writer(mesh, APP, per_node=True) as writer:
             writer.wait_for_more()
             primary.destroy()
-            wait_until("both are down", lambda: node_states(last).count("down") == 2, 120)
             recover = ("recover", "--yes", last.status()["mesh"]["id"], "--replace")
             done = wait_until("the recovery is accepted", lambda: ok(last, *recover), 300)
             assert "from their snapshots" not in done.err

@@ -109,6 +109,7 @@ def test_a_scheduled_backup_reaches_the_bucket_and_replaces_the_oldest(node: Dae
     assert node.client.delete(PATH) == node.client.get(PATH) == {"schedule": None}
 
 
+@pytest.mark.nightly
 def test_the_verification_loads_the_built_in_databases(tmp_path: Path) -> None:
     function = "CREATE OR REPLACE FUNCTION f(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN {}; END'"
     with new_mesh(1) as mesh:
@@ -147,6 +148,7 @@ def test_a_scratch_node_does_not_outlive_a_killed_daemon(tmp_path: Path) -> None
         wait_until("its files are deleted", lambda: not left.exists())
 
 
+@pytest.mark.nightly
 def test_a_restored_schedule_touches_nothing_until_it_is_resumed(tmp_path: Path) -> None:
     with new_mesh(1) as mesh:
         backup(original := mesh.nodes[0], "schedule", "set", tmp_path, "--every", "24h", "--keep", "1")
@@ -165,6 +167,7 @@ def test_a_restored_schedule_touches_nothing_until_it_is_resumed(tmp_path: Path)
         backup(restored, "verify", success["location"])
 
 
+@pytest.mark.nightly
 def test_one_restore_runs_at_a_time_and_one_that_has_ended_blocks_nothing(tmp_path: Path) -> None:
     with new_mesh(2) as mesh:
         first, second = mesh.nodes
@@ -203,6 +206,7 @@ def test_a_deletion_in_a_bucket_with_versioning_frees_the_space(node: Daemon, mo
     assert stored() == [foreign, foreign]
 
 
+@pytest.mark.nightly
 def test_status_warns_without_a_run_while_the_disk_is_away(node: Daemon, tmp_path: Path) -> None:
     (folder := tmp_path / "mounted").mkdir()
     backup(node, "schedule", "set", folder, "--cron", "@yearly")
@@ -295,6 +299,7 @@ def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: 
         assert (kept(), last["warnings"], problems(node)) == ([last["location"]], [], [])
 
 
+@pytest.mark.nightly
 def test_the_removal_of_the_node_that_makes_the_backups_is_reported(tmp_path: Path) -> None:
     def alerts() -> list[str]:
         return [each["code"] for each in new.status()["alerts"]]

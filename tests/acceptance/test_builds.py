@@ -185,6 +185,7 @@ def add_uv(index: PackageIndex, folder: Path) -> None:
     index.files[f"/simple/uv/{path.name}"] = path.read_bytes()
 
 
+@pytest.mark.nightly
 def test_uv_installs_a_workspace_from_the_owners_index(node: Daemon, index: PackageIndex, tmp_path: Path) -> None:
     add_uv(index, tmp_path / "wheels")
     locked = hashlib.sha256(index.files["/simple/greeting/greeting-1.0-py3-none-any.whl"]).hexdigest()

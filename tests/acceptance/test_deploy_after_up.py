@@ -15,6 +15,7 @@ from tests.tools.restic import require_restic
 pytestmark = pytest.mark.deadline(600)
 
 
+@pytest.mark.nightly
 def test_a_deploy_keeps_the_data_of_a_replica_that_is_still_being_prepared(tmp_path: Path) -> None:
     require_restic()
     with scratch() as folder, cluster(folder) as mesh:

@@ -876,6 +876,7 @@ def command_of(line: str) -> str:
     return max((each for each in PRINTED if set(each.split()) <= set(line.split())), key=len)
 
 
+@pytest.mark.nightly
 @pytest.mark.deadline(600)
 def test_every_command_prints_what_its_page_says(
     mesh: Cluster,

@@ -116,6 +116,7 @@ def test_what_a_user_or_a_token_set_up_ends_with_it_unless_it_is_kept(mesh: Clus
     assert "these URLs work only on the node's machine" in run(node, "storage", "public", "files")
 
 
+@pytest.mark.nightly
 def test_a_user_is_removed_only_once_the_sql_logins_are_kept_or_ended(mesh: Cluster, tmp_path: Path) -> None:
     (node,) = mesh.start(1)
     (source := tmp_path / "shop").mkdir()

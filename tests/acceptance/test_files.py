@@ -231,6 +231,7 @@ def leave_canaries(node: Daemon) -> None:
     assert (status("PUT", place, CANARY * 2), status("DELETE", bucket), status("POST", place)) == (507, 409, 405)
 
 
+@pytest.mark.nightly
 def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, tmp_path: Path) -> None:
     """Whoever has its home is given all that another node holds, too: the index, and every piece."""
     *staying, gone = nodes = mesh.start(4)

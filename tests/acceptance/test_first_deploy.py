@@ -102,6 +102,7 @@ def test_an_env_file_becomes_secrets_of_one_app_and_later_deploys_keep_them(node
     assert node.client.get("/v1/secrets")["app_secrets"] == []
 
 
+@pytest.mark.nightly
 def test_the_values_of_a_failed_deploy_stay_away_from_the_old_release(node: Daemon, tmp_path: Path) -> None:
     def deploy(check: str, *flags: str, status: int = 0) -> str:
         write(tmp_path, {"app.yaml": f"name: modes\ncommand: python app.py\n{QUICK}{check}", "app.py": APP})
@@ -248,6 +249,7 @@ def test_init_chooses_the_database_that_the_app_has(node: Daemon, tmp_path: Path
     node.client.delete("/v1/apps/kept")
 
 
+@pytest.mark.nightly
 def test_a_project_does_not_replace_another_whose_folder_has_the_same_name(node: Daemon, tmp_path: Path) -> None:
     def plan(top: str, status: int) -> str:
         return run_in(tmp_path / top / "backend", node, "deploy", "--plan", status=status).err
@@ -280,6 +282,7 @@ def test_a_project_does_not_replace_another_whose_folder_has_the_same_name(node:
     node.client.delete("/v1/apps/backend")
 
 
+@pytest.mark.nightly
 def test_a_checkout_under_another_name_is_told_of_the_projects_app(node: Daemon, tmp_path: Path) -> None:
     git = {".git/HEAD": "ref: refs/heads/main", ".git/config": '[remote "origin"]\nurl = git@git.example.test:me/till'}
     for folder in ("till", "checkout"):

@@ -159,6 +159,7 @@ def test_apps_and_access_rules_see_the_same_visitor_as_without_caddy(
         assert ask(ca, node, source=source, host="guarded.localhost", **headers)[0] == (200 if is_inside else 403)
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(chromium_path() is None, reason="needs Chromium")
 @pytest.mark.parametrize("protocol", ["h2", "h3"])
 def test_chromium_keeps_ten_tabs_with_event_streams_through_a_reload(ca: Pebble, node: Daemon, protocol: str) -> None:
@@ -212,6 +213,7 @@ def repeating(*senders: Callable[[], object]) -> Iterator[Callable[[], None]]:
         run.result()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=lambda how: how.name)
 def test_a_restart_of_the_daemon_fails_no_get_and_repeats_no_post(
     ca: Pebble, node: Daemon, how: signal.Signals
@@ -299,6 +301,7 @@ def test_the_built_in_listener_serves_while_caddy_keeps_failing(ca: Pebble, node
     assert not [warning for warning in node.status()["warnings"] if "Caddy" in warning]
 
 
+@pytest.mark.nightly
 def test_caddy_ends_with_front_off_and_with_down(ca: Pebble, node: Daemon) -> None:
     caddy = wait_for_front(node)["pid"]
     stop_daemon(node)
@@ -316,6 +319,7 @@ def test_caddy_ends_with_front_off_and_with_down(ca: Pebble, node: Daemon) -> No
     wait_for_front(node)
 
 
+@pytest.mark.nightly
 def test_a_websocket_survives_a_renewal(tmp_path: Path) -> None:
     with one_node(tmp_path, with_caddy(), lifetime_s=24) as (ca, node):
         wait_for_front(node)

@@ -128,6 +128,7 @@ def test_the_only_node_serves_restarts_and_lets_its_owner_delete(folder: Path, s
         assert node.run("db", "query", "INSERT INTO notes VALUES (-1, '')").status == 0
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", SEEDS)
 def test_one_of_two_nodes_is_named_fails_its_health_check_and_catches_up(folder: Path, small: Path, seed: int) -> None:
     with cluster(folder) as mesh:

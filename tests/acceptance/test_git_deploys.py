@@ -223,6 +223,7 @@ def test_a_webhook_arrives_at_a_public_name(mesh, node, server):
     ok(node, "apps", "remove", "hooked", "--yes")
 
 
+@pytest.mark.nightly
 def test_a_commit_that_fails_or_asks_for_more_opens_an_alert_and_the_app_keeps_serving(node, server):
     repository = server.repository("blog")
     repository.commit(site("blog"))
@@ -244,6 +245,7 @@ def test_a_commit_that_fails_or_asks_for_more_opens_an_alert_and_the_app_keeps_s
     assert branch(node, "blog")["problem"] is None
 
 
+@pytest.mark.nightly
 def test_paths_and_links_stay_inside_the_checkout(node, server):
     repository = server.repository("mono")
     repository.commit({"shared/word.txt": "shared", "web/index.html": "one"})
@@ -410,6 +412,7 @@ def add_submodule(repository, path, url, commit):
     return repository.commit({".gitmodules": f'[submodule "it"]\npath = {path}\nurl = {url}\n'})
 
 
+@pytest.mark.nightly
 def test_only_public_submodules_of_the_same_server_are_fetched(node, server, other_server):
     icons, theme = server.repository("icons"), server.repository("theme")
     pinned = add_submodule(theme, "icons", icons.url, icons.commit({"a.txt": "pinned"}))

@@ -77,6 +77,7 @@ def test_a_container_keeps_its_layer_until_a_new_release_sets_it_aside(mesh, tmp
     assert wait_set_aside(node)["name"] == "replica-4"
 
 
+@pytest.mark.nightly
 def test_replicas_restart_on_their_own_files_which_outlast_a_move_and_delay_no_removal(mesh, tmp_path):
     first, second = mesh.start(2)
     (tmp_path / "web").mkdir()

@@ -149,6 +149,7 @@ def test_who_is_told_to_stop_and_then_not_to_goes_on_as_it_was(two: Cluster, tmp
     wait_until("it has forgotten the drain", lambda: not Home(second.home).drained.exists())
 
 
+@pytest.mark.nightly
 def test_who_was_stopped_is_back_in_service_and_is_what_its_owner_says_now(two: Cluster) -> None:
     first, second = two.nodes
     assert second.run("down").status == 0
@@ -175,6 +176,7 @@ def test_the_second_of_two_that_starts_alone_shows_what_it_knows(two: Cluster) -
     assert second.status()["quorum"]["age_s"] is None
 
 
+@pytest.mark.nightly
 def test_two_that_have_both_moved_find_each_other_when_one_is_told_where_the_other_is(two: Cluster) -> None:
     """As after a new router. What they remember of each other leads nowhere."""
     first, second = two.nodes

@@ -214,6 +214,7 @@ def test_a_clone_beside_its_original_ends_at_every_start_and_the_original_does_n
         clone.destroy()
 
 
+@pytest.mark.nightly
 def test_a_week_old_home_is_moved_aside_and_learns_what_was_acknowledged_since(three: Cluster, folder: Path) -> None:
     first, _, original = three.nodes
     kept, leaders = Kept(), Leaders()
@@ -392,6 +393,7 @@ def move(mesh: Cluster, node: Daemon, to: Path) -> Daemon:
     return moved
 
 
+@pytest.mark.nightly
 def test_the_only_node_of_a_mesh_moves_repeatedly_without_a_recovery(mesh: Cluster, folder: Path) -> None:
     (node,) = mesh.start(1)
     kept = Kept()

@@ -44,6 +44,7 @@ def check_serves(server: Daemon) -> None:
     assert "Traceback" not in Home(server.home).daemon_log.read_text()
 
 
+@pytest.mark.nightly
 def test_status_names_a_laptop_that_is_off_and_its_removal_lets_the_mesh_serve(mesh: Cluster, tmp_path: Path) -> None:
     server, _ = server_without_its_laptop(mesh, tmp_path)
     shown = server.run("status")

@@ -103,6 +103,7 @@ def test_no_get_fails_without_a_response_when_a_node_falls_silent(mesh: Cluster)
     assert not failed, "\n".join(failed)
 
 
+@pytest.mark.nightly
 def test_a_daemon_that_gets_sigterm_finishes_the_responses_that_pass_through_it(mesh: Cluster, tmp_path: Path) -> None:
     first = mesh.nodes[0]
     run(first, "deploy", "--manifest", copy_with(tmp_path, replicas=1))

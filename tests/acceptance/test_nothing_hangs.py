@@ -106,6 +106,7 @@ def refusal(call: Callable[[], object], limit_s: float) -> str:
     return str(raised.value)
 
 
+@pytest.mark.nightly
 def test_a_primary_without_a_replica_frees_its_clients_and_serves_reads(chain):
     primary, standby, _ = chain
     nodes = primary, standby

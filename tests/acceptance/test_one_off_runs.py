@@ -194,6 +194,7 @@ def test_a_restart_drops_no_request_and_brings_the_current_secrets(app: App) -> 
     assert ([each["release"] for each in app.show()["releases"]], app.variable("GREETING")) == ([1], "new")
 
 
+@pytest.mark.nightly
 def test_a_deploy_keeps_the_scale_unless_the_manifest_names_one(app: App) -> None:
     output_of(app.deploy(replicas=0))
     output_of(app.apps("scale", "--replicas", "2"))
@@ -204,6 +205,7 @@ def test_a_deploy_keeps_the_scale_unless_the_manifest_names_one(app: App) -> Non
     assert "stays at 0 replicas" in output_of(app.deploy())
 
 
+@pytest.mark.nightly
 def test_a_second_app_shares_a_database_whose_owner_cannot_be_removed(app: App, tmp_path: Path) -> None:
     worker = App(app.mesh, tmp_path, "sharer")
     assert f"release 1 of {app.name}" in output_of(app.deploy("--plan", database=True))
@@ -219,6 +221,7 @@ def test_a_second_app_shares_a_database_whose_owner_cannot_be_removed(app: App, 
     output_of(app.apps("remove"))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("where", ["follower", pytest.param("leader", marks=pytest.mark.nightly)])
 def test_a_release_command_runs_once_when_the_leader_is_killed(app: App, where: str) -> None:
     leader = app.mesh.leader()

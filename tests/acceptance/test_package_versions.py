@@ -89,6 +89,7 @@ def test_a_release_keeps_its_versions_on_another_node_until_they_are_refreshed(m
         wait_until("the old version answers", lambda: version_on(second, kind) == "1.0.0")
 
 
+@pytest.mark.nightly
 def test_an_untrusted_node_installs_what_a_trusted_one_has_chosen(mesh, index):
     (trusted,) = mesh.start(1)
     with package_index() as mirror:
@@ -98,6 +99,7 @@ def test_an_untrusted_node_installs_what_a_trusted_one_has_chosen(mesh, index):
         assert version_on(far, "pip", trusted) == "1.0.0"
 
 
+@pytest.mark.nightly
 def test_an_untrusted_node_gets_the_lock_file_that_a_trusted_one_has_written(mesh, index):
     (trusted,) = mesh.start(1)
     folder = mesh.folder / "gems"

@@ -129,6 +129,7 @@ def test_a_restored_app_gets_its_locked_versions(node, channel, mesh):
         assert page(restored, "web").startswith(f"saved 1.0 in {restored.home}")
 
 
+@pytest.mark.nightly
 def test_a_failure_names_its_cause_leaves_nothing_and_keeps_the_old_release(node, channel):
     channel.publish("steady", "1.0")
     ok(node, "deploy", project(node, "shop", "packages: [steady]", "steady"))
@@ -166,6 +167,7 @@ def test_a_failure_names_its_cause_leaves_nothing_and_keeps_the_old_release(node
     assert deploy.returncode == 1
 
 
+@pytest.mark.nightly
 def test_an_install_starts_again_after_its_daemon_is_killed(node, channel):
     channel.stalling.clear()
     channel.stalled.add(channel.publish("resumed", "1.0"))

@@ -205,6 +205,7 @@ def test_a_flapping_node_moves_nothing(mesh: NetworkCluster) -> None:
     assert "down" not in kinds(leader, flapping, since=told)
 
 
+@pytest.mark.nightly
 def test_a_path_that_swallows_large_packets_passes_a_release(mesh: NetworkCluster, tmp_path: Path) -> None:
     node = mesh.rest(mesh.leader())[0]
     told = {other.name: len(story(other, node)) for other in mesh.rest(node)}
@@ -220,6 +221,7 @@ def test_a_path_that_swallows_large_packets_passes_a_release(mesh: NetworkCluste
     assert done.status == 0, done.err
 
 
+@pytest.mark.nightly
 def test_a_daemon_that_stood_still_finds_back_and_says_what_it_was(mesh: NetworkCluster) -> None:
     leader = mesh.leader()
     still = next(node for node in mesh.rest(leader) if node is not holder(mesh, leader))
@@ -241,6 +243,7 @@ def test_a_daemon_that_stood_still_finds_back_and_says_what_it_was(mesh: Network
     assert "node.stood-still" in events(still)
 
 
+@pytest.mark.nightly
 def test_clocks_that_are_an_hour_off_change_nothing(mesh: NetworkCluster) -> None:
     ahead, behind = mesh.nodes[:2]
     if ahead.clock is None or behind.clock is None:

@@ -133,7 +133,7 @@ def start(nodes: Sequence[Daemon], *flags: str) -> None:
         assert done.status == 0, done.err + Home(node.home).daemon_log.read_text()[-3000:]
 
 
-@pytest.mark.nightly_except("n3")
+@pytest.mark.nightly
 @pytest.mark.parametrize("lost", ["n1", "n2", "n3"])
 def test_any_two_of_three_stopped_nodes_serve_everything(mesh: Cluster, lost: str) -> None:
     data = filled(mesh, 3)

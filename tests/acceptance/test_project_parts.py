@@ -75,6 +75,7 @@ def test_a_python_app_gets_the_assets_that_node_builds(node: Daemon, tmp_path: P
     assert request(node, "assets", "/static/out.js") == (200, 'alert("bundled");\n')
 
 
+@pytest.mark.nightly
 def test_an_outdated_lock_file_stops_only_an_app_with_a_manifest(node: Daemon, tmp_path: Path) -> None:
     lock = json.dumps({"lockfileVersion": 3, "packages": {"": {}}})
     files = package("express") | {"package-lock.json": lock, "server.js": API}
@@ -105,6 +106,7 @@ def test_an_app_gets_its_own_url_where_its_example_names_localhost(node: Daemon,
     assert request(node, "own", "/") == (200, f"http://own.localhost:{port}/auth")
 
 
+@pytest.mark.nightly
 def test_a_bun_server_with_only_a_dev_script_runs(node: Daemon, tmp_path: Path) -> None:
     files = package(scripts={"dev": "bun --watch src/index.ts"})
     deploy(node, tmp_path / "bun", files | {"src/index.ts": "Bun.serve({ fetch: () => new Response('from Bun') })"})

@@ -375,6 +375,7 @@ def test_a_git_url_an_image_and_a_dockerfile_are_deployed(tmp_path) -> None:
         assert [node.get(name)[2] for name in ("pulled", "built")] == [b"pulled", b"built"]
 
 
+@pytest.mark.nightly
 def test_the_installed_wheel_works_while_its_first_node_is_killed(mesh, access, tmp_path) -> None:
     python = install_sdk(tmp_path)
     project(tmp_path / "ticker", "replicas: 2\nspread: node\n")

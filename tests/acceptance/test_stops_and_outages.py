@@ -80,6 +80,7 @@ def shown_outage(node):
     return lines[: end + 1], lines[end + 1 :]
 
 
+@pytest.mark.nightly
 def test_a_dead_node_is_one_message_and_a_danger_for_the_next_stop(mesh):
     victim, survivor, _ = managed_postgres.wait_for_copies(mesh, 3)
     if notes_app.ask(survivor, "notes", "/node") != victim.name:

@@ -171,6 +171,7 @@ def told(raw: str) -> list[str]:
     return [word for word in text.split() if not word.endswith(":") and not word.isupper() and word != "-"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("words", [words for words, _ in PARSERS], ids=" ".join)
 def test_every_help_has_an_example_that_parses_and_fits_60_columns(words: tuple[str, ...]) -> None:
     done = run_forked(*words, "--help", extra={"COLUMNS": str(NARROW)})
@@ -197,6 +198,7 @@ def test_the_overview_fits_60_columns_and_names_every_command() -> None:
     assert in_terminal("help", "deploy").lines == in_terminal("deploy", "--help").lines
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("words", SHOWING, ids=" ".join)
 def test_into_a_pipe_there_are_no_colours_and_each_row_is_one_line(words: list[str], node: Daemon) -> None:
     done = node.run(*words)

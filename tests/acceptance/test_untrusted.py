@@ -106,6 +106,7 @@ def test_it_joins_comes_back_and_goes_and_has_no_part_in_the_mesh(mesh: Cluster)
     assert "removed from the mesh" in guest.up().err
 
 
+@pytest.mark.nightly
 def test_it_gives_back_what_all_others_have_lost_and_can_read_nothing_of_it(mesh: Cluster, tmp_path: Path) -> None:
     (first,) = mesh.start(1)
     assert first.run("storage", "mb", WORDS["bucket"]).status == 0

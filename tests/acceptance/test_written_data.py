@@ -80,6 +80,7 @@ def test_a_snapshot_has_the_files_that_the_running_app_has_replaced(node: Daemon
     assert (exported(app, "state"), exported(app, "pages")) == ({"state.json": b"second"}, {"second.md": b"second"})
 
 
+@pytest.mark.nightly
 def test_a_stopped_app_starts_in_its_folder_unless_a_volume_was_replaced(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "napper")
     volumes = "volumes: {own: {writes: .}, data: data, state: {file: state.json}}"
@@ -105,6 +106,7 @@ def test_a_stopped_app_starts_in_its_folder_unless_a_volume_was_replaced(node: D
     assert [app.ask("get", path) for path in paths[:4]] == [None, "written", "shipped", "written"]
 
 
+@pytest.mark.nightly
 def test_a_deploy_takes_no_files_from_a_command_that_is_writing_them(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "busy")
     app.deploy()
@@ -138,6 +140,7 @@ def test_commands_wait_for_the_restart_that_adds_a_volume(node: Daemon, tmp_path
     assert app.ask("rows", "var/app.db") == rows
 
 
+@pytest.mark.nightly
 def test_a_deploy_says_which_changed_files_the_apps_own_versions_hide(node: Daemon, tmp_path: Path) -> None:
     app = Scribe(node, tmp_path, "shadow")
     app.deploy(files={"db.json": "one", "same.json": "one", "about.txt": "one"})

@@ -128,6 +128,7 @@ def test_up_twice_in_one_home_says_who_runs_there_and_what_to_do(node: Daemon) -
     assert node.status()["quorum"]["has_quorum"]
 
 
+@pytest.mark.nightly
 def test_a_node_that_has_a_mesh_of_its_own_is_told_so_by_a_join_whether_it_runs_or_not(tmp_path: Path) -> None:
     pin = InvitePin(bytes(32), bytes(32), ("127.0.0.1:1",))
     token = encode_token(InviteToken(MeshId("m" * 26), "0123456789abcdef", bytes(16), (pin,)))
@@ -140,6 +141,7 @@ def test_a_node_that_has_a_mesh_of_its_own_is_told_so_by_a_join_whether_it_runs_
     one_line(freecloud("join", "-", home=home, stdin=token), 4, "another mesh", f"delete {home}")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("flag", ["--listen", "--http", "--ingress", "--s3"])
 def test_a_port_that_was_named_and_is_taken_is_told_with_its_flag(flag: str, tmp_path: Path) -> None:
     with socket.socket() as taken:
@@ -151,6 +153,7 @@ def test_a_port_that_was_named_and_is_taken_is_told_with_its_flag(flag: str, tmp
             one_line(done, 1, address.partition(":")[2], flag)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("address", "says"),
     [
@@ -169,6 +172,7 @@ def test_an_address_that_cannot_be_listened_at(address: str, says: str, tmp_path
     one_line(done, 2, says, "--listen")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("words", "parser"), LEAVES, ids=[spelt(words) for words, _ in LEAVES])
 def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tmp_path: Path) -> None:
     if words[0] in NEEDS_NO_DAEMON or words == ("auth", "meshes"):
@@ -193,6 +197,7 @@ def test_doctor_without_a_home_says_what_is_missing(tmp_path: Path) -> None:
     assert "Traceback" not in done.out
 
 
+@pytest.mark.nightly
 def test_a_home_that_is_a_file_or_cannot_be_made_or_is_too_long(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("x")
@@ -242,6 +247,7 @@ def test_a_home_of_another_user_is_told_and_left_alone(node: Daemon) -> None:
         closed.rmdir()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("text", "says"),
     [
@@ -271,6 +277,7 @@ def misspelt(word: str) -> str:
     return word + word[-1]
 
 
+@pytest.mark.nightly
 def test_every_misspelt_command_is_told_what_was_meant(capsys: pytest.CaptureFixture[str]) -> None:
     from cli.main import main
 
@@ -285,6 +292,7 @@ def test_every_misspelt_command_is_told_what_was_meant(capsys: pytest.CaptureFix
             one_line(Done(status, told.out, told.err), 2, f"did you mean `{spelt(('freecloud', *words, verb))}`?")
 
 
+@pytest.mark.nightly
 def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixture[str]) -> None:
     from cli.main import main
 
@@ -299,6 +307,7 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
             one_line(Done(status, told.out, told.err), 2, wrong, f"did you mean `{flag}`?")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("words", "says"),
     [

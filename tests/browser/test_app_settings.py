@@ -155,6 +155,7 @@ def test_hidden_values_survive_other_changes_and_an_app_is_made_public_and_priva
     node.client.delete("/v1/apps/masked")
 
 
+@pytest.mark.nightly
 def test_a_read_only_sign_in_changes_no_setting_and_opens_no_terminal(browser, node):
     with new_page(browser) as page:
         tokens = []

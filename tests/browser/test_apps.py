@@ -124,6 +124,7 @@ def test_a_request_appears_in_the_chart_and_the_app_scales(page, mesh, shop):
     check_screen(page, "app-metrics")
 
 
+@pytest.mark.nightly
 def test_an_autoscaled_app_shows_why_it_is_idle_and_cannot_be_scaled_by_hand(page, mesh, tmp_path):
     node = mesh.nodes[0]
     deploy(node, tmp_path, "quiet", "autoscale: {min: 0, max: 3, requests: 5, cooldown: 2s}\n")

@@ -147,6 +147,7 @@ def test_a_selection_is_downloaded_moved_and_deleted_and_failures_are_named(page
     assert _contents(node, "several") == {AWKWARD: "newer", "stays": "5"}
 
 
+@pytest.mark.nightly
 def test_an_object_with_a_content_encoding_is_saved_as_it_is_stored(page, mesh):
     node, packed = mesh.nodes[0], gzip.compress(b"a,b\n" * 100)
     _bucket(node, "encoded", {})
@@ -206,6 +207,7 @@ def test_versions_are_downloaded_restored_and_deleted_and_deleted_files_come_bac
     assert _contents(node, "history") == expected
 
 
+@pytest.mark.nightly
 def test_a_read_only_sign_in_gets_no_action_on_files(blank_page, mesh):
     page, node = blank_page, mesh.nodes[0]
     _bucket(node, "guarded", {"private.txt": "a"}, versioning=True)

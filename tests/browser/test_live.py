@@ -30,6 +30,7 @@ def serving_node(page, mesh):
     return next(node for node in mesh.nodes if node.name == name)
 
 
+@pytest.mark.nightly
 def test_the_page_continues_through_another_node_after_a_kill(own_mesh, blank_page):
     for name in ("n1", "n2", "n3"):
         (own_mesh.folder / name).mkdir(mode=0o700)

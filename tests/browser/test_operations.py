@@ -70,6 +70,7 @@ def test_a_backup_is_started_on_the_page_and_its_archive_verifies(page, mesh, fo
     expect(page.get_by_text("Backed up", exact=True)).to_be_visible()
 
 
+@pytest.mark.nightly
 def test_the_removal_of_a_node_says_beforehand_what_ends_with_it(page, mesh, folder):
     node = mesh.nodes[0]
     share_link(node, folder, b"shared")
@@ -129,6 +130,7 @@ def test_a_running_and_a_failed_backup_are_shown(page, mesh, folder):
         expect(page.get_by_role("table", name="Archives").get_by_text("This schedule")).to_have_count(2)
 
 
+@pytest.mark.nightly
 def test_the_overview_warns_of_data_without_a_backup(own_mesh, blank_page, tmp_path):
     (node,), page = own_mesh.start(1), blank_page
     node.client.call("PUT", "/v1/buckets/photos")

@@ -102,6 +102,7 @@ def join(machine, line):
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.nightly
 def test_an_upload_and_an_edit_survive_the_death_of_their_nodes(machines, tmp_path):
     nodes = [machines.add(*API) for _ in range(3)]
     machines.wait_voters()

@@ -314,6 +314,7 @@ def test_rows_are_paged_sorted_and_filtered(page, mesh):
         _browsing(page, connection)
 
 
+@pytest.mark.nightly
 def test_an_app_can_use_the_tables_that_were_made_as_it(page, mesh, tmp_path):
     _as_an_app(page, mesh.nodes[0], tmp_path, "note-book", "true")
 

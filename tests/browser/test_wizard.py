@@ -198,6 +198,7 @@ def test_an_archive_gets_its_mistake_fixed_and_its_missing_secret(wizard, mesh, 
     assert answer_of(node, "wizard-blog") == {"files": {"server.py": False}, "env": {"WIZARD_KEY": "s3cret-value"}}
 
 
+@pytest.mark.nightly
 def test_a_database_is_kept_and_the_settings_add_and_attach_volumes(wizard, mesh, tmp_path):
     page, node, app = wizard, mesh.nodes[0], "wizard-notes"
     source = notes_app.SOURCE.replace("data/notes.db", "notes.db")
@@ -273,6 +274,7 @@ def test_a_failed_deploy_shows_the_reason_and_can_be_fixed(wizard, mesh, tmp_pat
     assert "server.py" in answer_of(mesh.nodes[0], "wizard-broken")["files"]
 
 
+@pytest.mark.nightly
 def test_a_folder_without_git_is_recognized_at_its_second_deploy(wizard, mesh, tmp_path):
     page, folder = wizard, write(tmp_path / "wizard-again", START)
     choose(page, folder)

@@ -57,6 +57,7 @@ def index_warnings(node):
     return [text for text in node.status()["warnings"] if "index" in text]
 
 
+@pytest.mark.nightly
 def test_a_promoted_primary_rebuilds_outdated_indexes_and_reports_duplicates(mesh):
     primary, standby, _ = wait_for_copies(mesh, 3)
     printed(primary, "create", "sorted")

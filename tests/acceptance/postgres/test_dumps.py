@@ -155,6 +155,7 @@ def check_caseless(node, database):
             assert session.execute(query).fetchall() == [("Zoe@example.com",)], query
 
 
+@pytest.mark.nightly
 def test_citext_in_a_schema_of_its_own_still_ignores_case(node, tmp_path):
     done = node.run("db", "restore", "-", "--database", create(node, "caseless"), stdin=CASELESS)
     assert done.status == 0 and 'added "Ext s" to the search_path' in done.err, done.err

@@ -100,6 +100,7 @@ def test_a_hand_over_goes_on_if_the_padding_of_the_last_segment_does_not_arrive(
         assert session.execute("TABLE padded").fetchall() == [(1,), (2,)]
 
 
+@pytest.mark.nightly
 def test_a_paused_primary_gives_no_old_rows_to_its_open_sessions(mesh):
     primary, standby, _ = wait_for_copies(mesh, 3)
     with connect(primary) as session:
@@ -126,6 +127,7 @@ def test_a_paused_primary_gives_no_old_rows_to_its_open_sessions(mesh):
         assert session.execute("TABLE paused").fetchall() == [("new",)]
 
 
+@pytest.mark.nightly
 def test_a_crashed_primary_is_rewound_and_the_replica_that_is_furthest_takes_over(mesh):
     primary, standby, spare = wait_for_copies(mesh, 3)
 

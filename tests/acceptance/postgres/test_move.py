@@ -225,6 +225,7 @@ def begin_blocked_move(node, app, writer):
     return command
 
 
+@pytest.mark.nightly
 def test_a_killed_command_leaves_the_app_on_its_old_data(node, deploy):
     deploy("halted", "database: true\n")
     with session(node, "halted") as writer:

@@ -89,6 +89,7 @@ def test_functions_that_need_a_search_path_or_other_tables_come_back_unchanged(n
         assert values(node, copy, "TABLE titles") == ["Creme Soup"]
 
 
+@pytest.mark.nightly
 def test_a_partial_clone_keeps_the_rows_names_the_rest_and_closes_the_tables_that_lack_something(node):
     fill(node, "broken", BROKEN)
     done = node.run("db", "postgres", "clone", "broken", "broken-2")
@@ -183,6 +184,7 @@ def test_a_clone_is_unfinished_and_excludes_other_restores_until_it_is_loaded(me
     assert (command.returncode, states(node)["locked-2"]) == (0, "ready")
 
 
+@pytest.mark.nightly
 def test_the_schedule_loads_the_databases_and_reports_one_that_would_be_partial(tmp_path):
     with scratch() as folder, postgres_cluster(folder, 1) as alone:
         (node,) = alone.nodes

@@ -142,7 +142,7 @@ def read_ids(node, table):
         return connection.execute(f"SELECT id FROM {table}").fetchall()
 
 
-@pytest.mark.nightly_except("backend")
+@pytest.mark.nightly
 @pytest.mark.parametrize("victim", ["backend", "postmaster"])
 def test_a_restarted_primary_admits_nobody_before_a_barrier(chain, table, open_session, victim):
     primary, insert = chain[0], f"INSERT INTO {table} VALUES (1) ON CONFLICT DO NOTHING"
@@ -160,6 +160,7 @@ def test_a_restarted_primary_admits_nobody_before_a_barrier(chain, table, open_s
         assert [each.result() for each in reads] == [[(1,)], [(1,)]]
 
 
+@pytest.mark.nightly
 def test_a_primary_whose_folder_is_deleted_is_replaced_when_both_replicas_have_answered(mesh, chain, table):
     primary, standby, spare = chain
     with connect(primary, DATABASE) as connection:

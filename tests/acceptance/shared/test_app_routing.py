@@ -5,6 +5,8 @@ import json
 from base64 import b64encode
 from contextlib import closing
 
+import pytest
+
 from bench.meshes import scratch
 from tests.acceptance.test_domains import deploy, get, owners
 from tests.e2e.cluster import cluster, freecloud, wait_until
@@ -63,6 +65,7 @@ def test_a_password_and_an_allow_list_guard_an_app_on_every_node(mesh, node):
     wait_status(mesh, 200, host, password="second")
 
 
+@pytest.mark.nightly
 def test_a_new_rule_closes_a_published_port_and_outlasts_a_rollback(mesh, node):
     assert deploy(node, "open", "publish: [18098]").status == 0
     assert node.client.get("/v1/apps/open")["published"]
@@ -73,6 +76,7 @@ def test_a_new_rule_closes_a_published_port_and_outlasts_a_rollback(mesh, node):
     assert not shown.get("published") and "the rollback keeps its" in shown["reason"]
 
 
+@pytest.mark.nightly
 def test_a_rule_that_outlasts_a_rollback_stays_until_the_owner_removes_it(mesh, node):
     def allowed():
         shown = node.client.get("/v1/apps/kept")

@@ -73,6 +73,7 @@ def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp
             client_with(app.other, secret).post(f"/v1/apps/{app.name}/settings", {"set": {"bucket": others}})
 
 
+@pytest.mark.nightly
 def test_simultaneous_changes_and_a_deploy_all_take_effect(app: App, mesh: Cluster, tmp_path: Path) -> None:
     worked(app.deploy("first"))
     old = app.one.client.get(f"/v1/apps/{app.name}")["releases"][0]["bundle"]
@@ -149,6 +150,7 @@ def test_a_stopped_app_stays_stopped_until_it_is_started(app: App, mesh: Cluster
     assert [each["health"] for each in app.placed()] == ["healthy"] * 2
 
 
+@pytest.mark.nightly
 def test_a_secret_is_generated_once_and_only_for_the_release_that_asks_for_it(app: App) -> None:
     def key() -> str:
         return app.one.run("apps", "exec", app.name, "--", "printenv", "KEY").out.strip()

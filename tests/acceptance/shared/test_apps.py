@@ -140,6 +140,7 @@ def test_a_plan_shows_the_whole_rollout_and_changes_nothing(app: App) -> None:
     assert [each["id"] for each in after["placed"]] == [each["id"] for each in before]
 
 
+@pytest.mark.nightly
 def test_a_constraint_that_nobody_meets_is_told_by_plan_deploy_and_why(failures: dict[str, Failure]) -> None:
     app, done = failures["nowhere"].app, failures["nowhere"].done
     assert done.status == 1

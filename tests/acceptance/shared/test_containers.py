@@ -159,6 +159,7 @@ def test_a_container_scales_to_zero_and_wakes(node, folder):
     assert node.get("sleepy", timeout=60)[2].decode() == images.PAGE
 
 
+@pytest.mark.nightly
 def test_an_image_without_settings_gets_dockers_defaults(node, folder):
     check = {"Test": ["CMD-SHELL", "curl -fs http://localhost/ 2>/dev/null || exit 1"]}
     files = {"opt/from-npm": images.Entry("text", owner=700_000_001)}

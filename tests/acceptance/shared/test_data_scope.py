@@ -75,6 +75,7 @@ def test_a_new_app_does_not_inherit_the_data_of_a_removed_one(node, ci, owner):
     succeeds(ci.deploy("diary", "database: true"))
 
 
+@pytest.mark.nightly
 def test_a_new_app_does_not_inherit_the_grants_of_a_removed_one(node, ci, owner):
     def query(sql):
         succeeds(node.run("db", "query", sql))

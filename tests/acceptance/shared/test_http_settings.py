@@ -5,6 +5,8 @@ from __future__ import annotations
 import http.client
 import json
 
+import pytest
+
 from tests.e2e.cluster import wait_until
 from tests.e2e.sample_app import app, worked  # noqa: F401 - a fixture
 
@@ -67,6 +69,7 @@ def test_a_visitor_stays_on_one_replica_through_every_node_until_it_stops(mesh, 
     assert request(app.other, app.name, Cookie=cookies["n1"][gone]) == (200, cookies["n1"][left], left)
 
 
+@pytest.mark.nightly
 def test_a_deploy_warns_of_a_front_page_that_fails_and_still_succeeds(mesh, app, tmp_path):  # noqa: F811
     (tmp_path / "src" / "app.py").write_text(PROGRAM)
     before = app.one.client.get("/v1/ingress")["requests"]
@@ -77,6 +80,7 @@ def test_a_deploy_warns_of_a_front_page_that_fails_and_still_succeeds(mesh, app,
     assert app.one.client.get("/v1/ingress")["requests"] == before
 
 
+@pytest.mark.nightly
 def test_a_release_whose_front_page_fails_never_replaces_one_that_works(mesh, app, tmp_path):  # noqa: F811
     (tmp_path / "src" / "app.py").write_text(PROGRAM)
     health = {"interval": "500ms"}

@@ -72,6 +72,7 @@ def test_another_project_gets_an_app_only_by_naming_it(node, tmp_path):
     run(node, "deploy", moved, status=1)
 
 
+@pytest.mark.nightly
 def test_a_copy_gets_the_bucket_of_the_original_only_when_asked(node, tmp_path):
     store = project(tmp_path / "store", "store", "bucket: store-media\n")
     run(node, "deploy", store)

@@ -73,6 +73,7 @@ def test_a_healthy_app_needs_no_node():
         (health_of((A, B), nodes={"b": {"cannot_mount": "no FUSE"}}), Loss.WRITES, "n-b cannot mount it (no FUSE)"),
         (health_of(obstacle="notes has a shared folder"), Loss.RECOVERY, "shared folder"),
         (health_of(has_quorum=False), Loss.RECOVERY, "no quorum"),
+        (health_of((A, B), down="c", keeps_quorum=False), Loss.RECOVERY, "no quorum without n-a"),
         (health_of((A, B), pair=Pair("a", "b", False)), Loss.RECOVERY, "main node"),
     ],
 )

@@ -30,6 +30,7 @@ class Health:
     absences: Mapping[NodeId, str]  # of the nodes that are known to be gone, as "is down"
     obstacle: str = ""  # why the app's settings forbid a failover
     has_quorum: bool = True
+    keeps_quorum: bool = True  # the nodes that are up can go on without the primary's
     pair: Pair | None = None
     is_needed: bool = True  # an app that uses the volumes is meant to run
     is_required: bool = True  # a volume states `replicate: true`, so unsuitable nodes deserve an alert
@@ -141,7 +142,9 @@ class Health:
             return why
         if not self.has_quorum:
             return "the mesh has no quorum"
-        return "the mesh stops with its main node" if self._is_on_main_node else ""
+        if self._is_on_main_node:
+            return "the mesh stops with its main node"
+        return "" if self.keeps_quorum else f"the mesh has no quorum without {self.name(group.primary)}"
 
     @property
     def can_hand_over(self) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from consensus.raft.quorum import can_continue
 from daemon.apps.volumes.mounts import running_users
 from daemon.apps.volumes.stores.health import Health
 from daemon.apps.volumes.warnings import absence, requires_replication
@@ -32,6 +33,7 @@ def healths_of(core: NodeCore, view: ClusterView, reports: Reports) -> dict[str,
             absences,
             failover_obstacle(view, record),
             has_quorum=core.ledger.leader is not None,
+            keeps_quorum=can_continue(core.ledger.configuration, hosts.keys() - absences.keys() - {record.node}),
             pair=core.ledger.pair,
             is_needed=bool(running_users(view, app)),
             is_required=requires_replication(view, record),

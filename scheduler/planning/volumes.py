@@ -293,7 +293,7 @@ class VolumePlanner:
         last = next((each for each in reversed(view.volume_outcomes) if each.app == record.app), None)
         is_retry = last is not None and bool(last.error) and last.operation.kind is kind
         if last is not None and is_retry and 0 <= (waited_ms := view.wall_ms - last.ended_ms) < RETRY_MS:
-            self._note(record, f"retry the {kind.value} of the volumes, which failed: {last.error}")
+            self._note(record, f"retry the {kind.noun} of the volumes, which failed: {last.error}")
             self._next_check_s = min(self._next_check_s, (RETRY_MS - waited_ms) / 1000)
             return True
         return False

@@ -86,7 +86,8 @@ def volumes(node):
 
 
 def holder(mesh, node, volume):
-    return next(each for each in mesh.nodes if each.name == volumes(node)[volume]["node"])
+    name = volumes(node)[volume]["node"]
+    return next(each for each in mesh.nodes if each.name == name)
 
 
 def test_owners_and_modes_survive_every_operation(tmp_path):

@@ -42,6 +42,10 @@ class OperationKind(Enum):
     RECOVER = "recover"
     CONVERT = "convert"  # puts plain folders into a new store, whose member id is the operation's id
 
+    @property
+    def noun(self) -> str:
+        return {"recover": "recovery", "convert": "conversion"}.get(self.value, self.value)
+
 
 class Phase(Enum):
     """The steps of an operation, in order.

@@ -215,7 +215,7 @@ class VolumesState:
             return conflict(what, "its primary is being replaced")
         operation = record.operation
         if operation is not None and (operation.kind is OperationKind.RECOVER or operation.phase is Phase.FINISHING):
-            return conflict(what, f"a {operation.kind.value} is in progress")
+            return conflict(what, f"their {operation.kind.noun} is in progress")
         if not all(record.volume(part.name) and re.fullmatch(r"[0-9a-f]{64}", part.restic_id) for part in change.parts):
             return usage(what, "it names an unknown volume or an invalid id")
         if any(part.ownership for part in change.parts) and not self._has_sharing():
@@ -224,7 +224,7 @@ class VolumesState:
             if operation is None or (operation.id, operation.phase) != (change.operation, change.phase):
                 return conflict(what, "its operation has ended")
             if (following := _phase_after_snapshot(operation, change)) is None:
-                return usage(what, f"it does not complete a step of the {operation.kind.value}")
+                return usage(what, f"it does not complete a step of the {operation.kind.noun}")
             unsaved = operation.unsaved if operation.kind is OperationKind.CONVERT else change.failure
             operation = replace(operation, phase=following, unsaved=unsaved[:TEXT_CHARACTERS_MAX])
         number = 0
@@ -270,7 +270,7 @@ class VolumesState:
         if kind in RELOCATIONS and operation.target != record.node:
             operation = replace(operation, names=tuple(volume.name for volume in record.volumes))
         operation = replace(operation, phase=_first_phase(operation), started_ms=context.time_ms)
-        record = self._end_move(record, f"a {kind.value} has begun", context.time_ms)
+        record = self._end_move(record, f"their {kind.noun} has begun", context.time_ms)
         self._apps[record.app] = replace(record, operation=operation)
         return done()
 
@@ -317,7 +317,7 @@ class VolumesState:
             self._commit_conversion(record, operation, change.has_owners, context)
         elif record.replication is not None and record.replication.is_held and operation.target == record.node:
             return conflict(
-                f"cannot continue the {operation.kind.value} of {record.app}", "its primary is being replaced"
+                f"cannot continue the {operation.kind.noun} of {record.app}", "its primary is being replaced"
             )
         elif operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
             self._apps[record.app] = replace(record, operation=replace(operation, phase=Phase.STOPPING))
@@ -570,7 +570,7 @@ def _refuse_another(record: AppVolumes, kind: OperationKind) -> Refused | None:
 
 def _busy(record: AppVolumes, operation: VolumeOperation) -> Refused:
     hint = f"wait for it, or run `freecloud volumes cancel {record.app}`"
-    why = f"their {operation.kind.value} is in progress"
+    why = f"their {operation.kind.noun} is in progress"
     return refused("volume.busy", f"the volumes of {record.app} are busy", why, hint)
 
 

@@ -36,7 +36,7 @@ async def add_volumes(services: Services, plan: Plan) -> None:
             if record.replication is None or not await _add_stores(services, plan, app):
                 _add_app(services, plan, view, record)
         elif record.operation is not None and record.operation.target == node:
-            what = f"cancel the {record.operation.kind.value} of the volumes of {app} to {plan.member.name}"
+            what = f"cancel the {record.operation.kind.noun} of the volumes of {app} to {plan.member.name}"
             why = f"{plan.member.name} is being replaced"
             plan.before_removal.append(Step(what, partial(cancel_operation, services, app, why)))
     kept = [each for each in services.ledger.state.volumes.leftovers if each.awaits_user and each.node == node]
@@ -141,7 +141,7 @@ async def cancel_operation(services: Services, app: str, why: str) -> str:
     if record is None or record.operation is None:
         return ""
     await propose_change(services, AbortOperation(app, record.operation.id, why))
-    return f"cancelled the {record.operation.kind.value} of the volumes of {app}"
+    return f"cancelled the {record.operation.kind.noun} of the volumes of {app}"
 
 
 async def recover_volumes(services: Services, app: str, lost: NodeId) -> str:

@@ -98,7 +98,7 @@ async def take_snapshot(call: Call) -> Lines[VolumeProgress]:
 
 
 async def restore_volumes(call: Call) -> Lines[VolumeProgress]:
-    wanted, view = await json_of(call, RESTORE), await _latest_view(call.services)
+    wanted, view = await json_of(call, RESTORE), await _view_for_change(call)
     begin = requests.plan_restore(view, call.path("app"), wanted.get("volume"), wanted["snapshot"])
     unused = requests.check_restore_seen(view, begin)
     await _propose(call.services, begin)
@@ -115,7 +115,7 @@ async def move_volumes(call: Call) -> Lines[VolumeProgress]:
     for process in process_apps(services.ledger.state, app):
         if services.scheduler.manifest_of(process).uses_main_volumes:
             notices += await keep_written_data(services, process)
-    begin = requests.plan_move(await _latest_view(services), app, node, plain=bool(wanted.get("plain")))
+    begin = requests.plan_move(await _view_for_change(call), app, node, plain=bool(wanted.get("plain")))
     await _propose(services, begin)
     progress = _progress(services, begin)
     progress.line["warnings"] += [each.removeprefix("warning: ") for each in notices]
@@ -177,7 +177,7 @@ async def import_volume(call: Call) -> Lines[VolumeProgress]:
             raise UsageError("the archive is empty", hint="the volume is unchanged")
 
     async def plan() -> BeginOperation:
-        view, name, create = await _latest_view(services), _given(call, "volume"), call.is_set("create")
+        view, name, create = await _view_for_change(call), _given(call, "volume"), call.is_set("create")
         return requests.plan_import(
             view, app, name, create=create, prefer=prefer, size_bytes=size_bytes, has_owners=marks.is_marked(head)
         )
@@ -287,7 +287,7 @@ async def cancel_operation(call: Call) -> VolumeOperation:
 
 
 async def remove_volume(call: Call) -> VolumesRemoved:
-    app, view, is_real = call.path("app"), await _latest_view(call.services), not call.is_set("dry_run")
+    app, view, is_real = call.path("app"), await _view_for_change(call), not call.is_set("dry_run")
     removal = requests.plan_removal(view, app, _given(call, "volume"))
     if is_real:
         await _propose(call.services, removal)
@@ -347,6 +347,12 @@ def _progress(services: Services, begin: BeginOperation | RequestMove) -> Progre
 async def _latest_view(services: Services) -> ClusterView:
     await services.ledger.read_barrier(deadline=change_deadline(services))
     return current_view(services)
+
+
+async def _view_for_change(call: Call) -> ClusterView:
+    await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
+    await call.services.volumes.wait_for_conversion(call.path("app"))
+    return current_view(call.services)
 
 
 async def _propose(services: Services, change: VolumeChange) -> None:

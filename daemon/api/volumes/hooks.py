@@ -205,7 +205,7 @@ def check_stop(services: Services, report: StopReport) -> None:
         if (health := healths.get(app)) is not None:
             _check_members(health, report)
         if record.operation is not None and report.me in (record.node, record.operation.target):
-            report.wait("volume", f"the {record.operation.kind.value} of the volumes of {app} has not finished")
+            report.wait("volume", f"the {record.operation.kind.noun} of the volumes of {app} has not finished")
         elif record.node == report.me and record.volumes:
             effect = "is down until this node returns, because its volumes are here"
             if health is not None and health.can_hand_over:

@@ -31,7 +31,7 @@ async def claim_volumes(core: NodeCore, app: str, what: str) -> None:
     if record is None or (record.node == me and record.operation is None):
         return
     if record.operation is not None:
-        raise FailedError(what, why=f"a {record.operation.kind.value} of its volumes is in progress")
+        raise FailedError(what, why=f"the {record.operation.kind.noun} of its volumes is in progress")
     view = current_view(core)
     place = f"its replica is on {view.name_of(me)}, and its other volumes are on {view.name_of(record.node)}"
     if users_of(view, app):

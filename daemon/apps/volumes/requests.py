@@ -75,7 +75,7 @@ def require_idle(record: AppVolumes) -> None:
     if (operation := record.operation or requested) is not None:
         raise RefusedError(
             f"the volumes of {record.app} are busy",
-            why=f"their {operation.kind.value} is in progress",
+            why=f"their {operation.kind.noun} is in progress",
             hint=f"wait for it, or run `freecloud volumes cancel {record.app}`",
             code="volume.busy",
         )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.features.volume_records import AppVolumes, Reason, SnapshotPart
+from consensus.ledger.features.volume_records import AppVolumes, OperationKind, Reason, SnapshotPart
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.channel import Channel
 from daemon.apps.volumes.messages import (
@@ -58,6 +58,8 @@ if TYPE_CHECKING:
     from scheduler.planning.model import ClusterView
 
 EXPORT_S = 24 * 3600.0
+CONVERSION_S = 20.0
+"""A request waits this long for a conversion. Its client waits for 30 s."""
 
 
 class VolumeService:
@@ -190,6 +192,15 @@ class VolumeService:
 
     def was_paused(self, app: str, since: float) -> bool:
         return self._loaded is not None and self._loaded.context.attachments.was_paused(app, since)
+
+    async def wait_for_conversion(self, app: str) -> None:
+        """Give a conversion time to end. No user has begun it, so it should not make a user's request fail."""
+        wait, deadline = self._core.change_signal.reader(), deadline_in(CONVERSION_S)
+        while trio.current_time() < deadline:
+            record = self._core.ledger.state.volumes.apps.get(app)
+            if record is None or record.operation is None or record.operation.kind is not OperationKind.CONVERT:
+                return
+            await wait(deadline)
 
     async def snapshot(self, app: str, reason: Reason, *, deadline: float) -> int:
         """Have the volumes' node take a snapshot. Return its number, or 0 if no volume was to be saved."""

@@ -182,7 +182,7 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
     last = next((each for each in reversed(view.volume_outcomes) if each.app == record.app), None)
     retried_ms = view.wall_ms if operation is None else operation.started_ms
     if last is not None and last.error and retried_ms - last.ended_ms < 2 * RETRY_MS:
-        return f"the last {last.operation.kind.value} failed: {last.error}"
+        return f"the last {last.operation.kind.noun} failed: {last.error}"
     return ""
 
 

@@ -166,6 +166,7 @@ class _Rollback:
 
     async def _restore(self, volumes: RestoredVolumes) -> None:
         services, app, service = self._services, volumes["app"], self._report.service_of(volumes["app"])
+        await services.volumes.wait_for_conversion(app)
         begin = plan_restore(current_view(services), app, None, volumes["snapshot"])
         await self._report.say(f"restoring snapshot {volumes['snapshot']}", service)
         await services.ledger.propose(for_volumes(begin), deadline=change_deadline(services))

@@ -242,6 +242,8 @@ def test_an_interrupted_takeover_promotes_only_what_has_arrived_completely() -> 
         notes_app.ask(main, "notes", "/files/0/3")
         late = run_volumes(main, "snapshot", "notes")["snapshot"]
         mesh.wait_applied()
+        ok(main, "invite")  # a node stores its commit index with the next entry
+        mesh.wait_applied()
         mesh.stop()
         for path in chunk_files(second) - arrived:  # as if the index had arrived before the chunks
             path.unlink()

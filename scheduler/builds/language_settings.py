@@ -25,6 +25,8 @@ def configure_languages(workspace: Workspace) -> None:
         _configure_go(workspace)
     if is_packaged("node"):  # node-gyp would download the headers from nodejs.org
         workspace.defaults["npm_config_nodedir"] = str(prefix)
+    elif "nodejs" in dict(workspace.plan.packages.versions) and (own := workspace.node.prefix_with_headers()):
+        workspace.defaults["npm_config_nodedir"] = str(own)
     if is_packaged("cargo"):
         workspace.defaults |= {"CARGO_HOME": str(cache / "cargo"), "CARGO_INSTALL_ROOT": str(source)}
         workspace.source_programs.append("bin")

@@ -35,6 +35,16 @@ class NodeInstallation:
                 if name in wanted:
                     link.symlink_to(wanted[name])
 
+    def prefix_with_headers(self) -> Path | None:
+        """Return the prefix of this Node.js, or else of the system's, if apps can read its headers."""
+        node = dict(self.programs).get("node") or shutil.which("node", path=":".join(SYSTEM_PATH))
+        if node is None:
+            return None
+        prefix = Path(node).resolve().parent.parent
+        headers = prefix / "include" / "node"
+        is_visible = headers in self.readable or is_system_path(headers)
+        return prefix if is_visible and (headers / "common.gypi").exists() else None
+
 
 def is_system_path(path: Path) -> bool:
     """Check whether every sandbox shows this path."""

@@ -170,6 +170,23 @@ def test_a_mixed_app_continues_from_its_store_and_the_snapshot_of_its_plain_volu
     assert ["replication" in each for each in nodes.volumes()] == [True, False]
 
 
+def test_a_takeover_continues_a_mixed_app_from_its_store_and_a_snapshot(tmp_path):
+    require_mounts()
+    with scratch() as folder, cluster(folder) as mesh, logs_on_failure(mesh):
+        main, nodes = mesh.add(), Three(mesh, tmp_path, 0)
+        nodes.deploy("web", SERVER + MIXED % ("", ""))
+        nodes.shell("web", "echo saved > media/a; echo saved > data/a")
+        second = mesh.add()
+        wait_for_copies(mesh, 2)
+        run_volumes(main, "snapshot", "web")
+        wait_until("all chunks have two copies", lambda: not main.run("storage", "check", "--json").json["short"])
+        nodes.shell("web", "echo synced > data/a; sync data/a")
+        mesh_id = second.status()["mesh"]["id"]
+        assert nodes.cut_power() is main
+        wait_until("the takeover is accepted", lambda: nodes.run("recover", "--yes", mesh_id), 300)
+        assert nodes.page("web", "/data/a") + nodes.page("web", "/media/a") == "synced\nsaved\n"
+
+
 def test_moves_through_snapshots_keep_the_files_and_replication_resumes(nodes):
     nodes.deploy("web", SERVER + MIXED % ("", ""))
     nodes.shell("web", "echo 1 > media/a; echo 2 > data/a")

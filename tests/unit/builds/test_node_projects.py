@@ -13,6 +13,7 @@ from scheduler.agent.runner import folders_under
 from scheduler.builds import node_cache, store
 from scheduler.builds.node_install import berry_settings
 from scheduler.builds.node_project import manager_package, read_node_project
+from scheduler.builds.programs import NodeInstallation
 from scheduler.builds.store import AppBuilds
 
 PNPM_9 = {"pnpm-lock.yaml": "\ufefflockfileVersion: '9.0'\r\n"}
@@ -175,3 +176,12 @@ def test_an_install_is_not_saved_if_a_dependency_may_read_the_project(saved: App
     write(source / "node_modules" / name, {"package.json": {"scripts": {"postinstall": script}}})
     reason = node_cache.save(saved, source, reuse, None)
     assert reason == ("" if is_saved else f"the install script of {name} may read the project")
+
+
+def test_the_nodes_own_headers_are_used_if_they_exist_and_apps_can_read_them(tmp_path):
+    programs, headers = (("node", tmp_path / "bin/node"),), tmp_path / "include/node"
+    headers.mkdir(parents=True)
+    assert NodeInstallation(programs, (headers,)).prefix_with_headers() is None
+    (headers / "common.gypi").touch()
+    assert NodeInstallation(programs, (headers,)).prefix_with_headers() == tmp_path
+    assert NodeInstallation(programs).prefix_with_headers() is None

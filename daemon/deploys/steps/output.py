@@ -173,9 +173,13 @@ def exception_line(log: Sequence[LogLine]) -> str:
 
 
 def error_line(log: Sequence[LogLine]) -> str:
-    """Return the line that most likely says why the last run in a log failed, or else its last line of stderr."""
+    """Return the line that most likely says why the last run in a log failed, or else its last line of stderr.
+
+    A later run that the node has stopped does not count.
+    """
     notes = [(at, line.text) for at, line in enumerate(log) if line.stream == "freecloud"]
-    end = max((at for at, text in notes if text.startswith(RUN_ENDED)), default=len(log))
+    failures = (at for at, text in notes if text.startswith(RUN_ENDED) and not text.endswith("(stopped)"))
+    end = max(failures, default=len(log))
     start = max((at for at, text in notes if at < end and text.startswith(RUN_STARTED)), default=0)
     own = [
         (line.stream, readable(line.text.replace("\u2009", " ")))

@@ -103,6 +103,8 @@ def test_the_error_line_is_that_of_the_last_run_that_ended() -> None:
     started, ended = line("started, pid 1", "freecloud"), line("ended: exit status 1", "freecloud")
     build, run = [line("Error: an optional step failed")], [line("boom", "stderr"), line("npm notice", "stderr")]
     assert error_line([*build, started, *run, ended, started, line("loading", "stderr")]) == "boom"
+    stopped = line("ended: exit status 143 (stopped)", "freecloud")
+    assert error_line([started, *run, ended, started, stopped]) == "boom"
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.root, pytest.mark.deadline(900)]
 
 MB, GB = 10**6, 10**9
 SMALL = 480 * MB
-"""A disk with room for about 125 MB of chunks."""
+"""A disk with room for about 145 MB of chunks."""
 
 
 @contextmanager
@@ -99,10 +99,10 @@ def test_two_small_disks_and_a_large_one(tmp_path: Path, small: int, large: int,
         assert check_copies(first)["single"] == 0
         assert first.status()["tolerance"]["can_lose"] == ["n1", "n2", "n3"]
 
-        refused = upload(third, "films", "film0", 4 * file_bytes)
+        refused = upload(third, "films", "film0", 6 * file_bytes)
         assert refused.status != 0 and "freecloud storage min-copies films 1" in refused.err
         with pytest.raises(ClientError, match=r"InsufficientStorage.*min-copies films 1"):
-            s3.put_object(Bucket="films", Key="film0", Body=content_of("film0", 4 * file_bytes))
+            s3.put_object(Bucket="films", Key="film0", Body=content_of("film0", 6 * file_bytes))
         succeeds(first.run("storage", "min-copies", "films", "1"))
         for number in range(1, 4):
             succeeds(upload(mesh.nodes[number - 1], "films", f"film{number}", 7 * file_bytes))

@@ -178,7 +178,7 @@ def error_line(log: Sequence[LogLine]) -> str:
     A later run that the node has stopped does not count.
     """
     notes = [(at, line.text) for at, line in enumerate(log) if line.stream == "freecloud"]
-    failures = (at for at, text in notes if text.startswith(RUN_ENDED) and not text.endswith("(stopped)"))
+    failures = (at for at, text in notes if text.startswith(RUN_ENDED) and "(stopped)" not in text)
     end = max(failures, default=len(log))
     start = max((at for at, text in notes if at < end and text.startswith(RUN_STARTED)), default=0)
     own = [

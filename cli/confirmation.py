@@ -12,9 +12,10 @@ from mesh.errors import RefusedError, UsageError
 VARIABLE = "FREECLOUD_CONFIRM"
 
 
-def add_flags(parser: argparse.ArgumentParser, when: str) -> None:
+def add_flags(parser: argparse.ArgumentParser, when: str, yes_help: str = "") -> None:
     parser.add_argument("--confirm", action="store_true", help=f"ask before {when} (env: {VARIABLE}=1)")
-    parser.add_argument("-y", "--yes", action="store_true", help=f"do not ask, despite --confirm or {VARIABLE}")
+    yes_help = yes_help or f"do not ask, despite --confirm or {VARIABLE}"
+    parser.add_argument("-y", "--yes", action="store_true", help=yes_help)
 
 
 def add_terminal_flags(parser: argparse.ArgumentParser) -> None:

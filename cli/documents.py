@@ -226,7 +226,7 @@ class SyncStep(TypedDict):
     path: str  # local path
     size_bytes: int  # size of the file or object
     done: bool  # false in a dry run
-    replaces_newer: NotRequired[bool]  # true if --down replaces a local file newer than the object; otherwise absent
+    replaces_newer: NotRequired[bool]  # true if --down replaces or deletes a file with local changes; otherwise absent
 
 
 class Backup(TypedDict):

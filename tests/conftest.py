@@ -151,6 +151,12 @@ def pytest_runtest_teardown() -> Generator[None]:
         pytest.fail(failures, pytrace=False)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _own_state_folder(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Keep the tests' transfers out of the developer's record of them."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _earlier_objects_set_aside() -> None:
     """To look for garbage among those of all tests stops a process for so long that a leader within it steps down."""

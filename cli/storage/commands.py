@@ -48,19 +48,17 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     put = _in_bucket(place, "upload", "upload files and folders", upload, "freecloud storage upload photos notes.txt")
     put.add_argument("paths", nargs="+", metavar="PATH", help="file or folder to upload")
     put.add_argument("--force", action="store_true", help="upload files even if the bucket has identical copies")
-    get = _in_bucket(place, "download", "download objects and folders", download, "freecloud storage download photos")
-    about(get, "keys", "object", nargs="+", metavar="KEY", help="object or folder to download")
-    get.add_argument("--to", default=".", metavar="DIR", help="destination folder (default: the current folder)")
+    get = _configure_download(place)
     show = _in_bucket(place, "ls", "list objects", list_objects, "freecloud storage ls photos/")
     about(show, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="list only keys with this prefix")
     show.add_argument("-r", "--recursive", action="store_true", help="also list the contents of folders")
     both = _in_bucket(place, "sync", "sync a local folder to or from a bucket", sync, "freecloud storage sync photos")
     both.add_argument("folder", metavar="DIR", help="local folder")
     both.add_argument("--prefix", metavar="KEY", help="folder in the bucket, or / for all (default: name of DIR)")
-    both.add_argument("--down", action="store_true", help="sync from the bucket to DIR, replacing even newer files")
+    both.add_argument("--down", action="store_true", help="sync from the bucket to DIR")
     both.add_argument("--delete", action="store_true", help=DELETE_HELP)
     both.add_argument("--dry-run", action="store_true", help="show the changes without making them")
-    confirmation.add_flags(both, "deleting, or replacing a newer local file")
+    confirmation.add_flags(both, "deleting", yes_help="do not ask, even before local changes are discarded")
     for transfer in (put, get, both):
         transfer.add_argument("--exclude", action="append", default=[], metavar="PATTERN", help=EXCLUDE_HELP)
     cat = _in_bucket(place, "cat", "write an object to stdout", cat_object, "freecloud storage cat notes.txt")
@@ -102,6 +100,15 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     verbose(verb(place, "status", "show replication status", show_status, "freecloud storage status"))
     parser = verb(place, "check", "check all copies and list lost objects", check, "freecloud storage check")
     parser.add_argument("--read", action="store_true", help="also read every copy to detect corruption")
+
+
+def _configure_download(place: Any) -> argparse.ArgumentParser:
+    get = _in_bucket(place, "download", "download objects and folders", download, "freecloud storage download photos")
+    about(get, "keys", "object", nargs="+", metavar="KEY", help="object or folder to download")
+    get.add_argument("--to", default=".", metavar="DIR", help="destination folder (default: the current folder)")
+    get.add_argument("-y", "--yes", action="store_true", help="replace newer local files without asking")
+    get.set_defaults(confirm=False)
+    return get
 
 
 def _in_bucket(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:

@@ -18,6 +18,7 @@ from cli import output
 from cli.storage import file_names, partials
 from cli.storage.attributes import PERMISSIONS, Attributes, has_modes, is_folder
 from cli.storage.etags import Checksum
+from cli.storage.local_work import LocalWork
 from cli.storage.object_store import READ_BYTES, ObjectStore
 from cli.storage.parallel import Reached
 from cli.storage.summary import Outcome, Summary
@@ -39,8 +40,9 @@ class Downloads:
         markers: The empty objects that represent folders, by local path.
     """
 
-    def __init__(self, store: ObjectStore, top: Path, markers: Mapping[Path, StoredObject]) -> None:
+    def __init__(self, store: ObjectStore, top: Path, markers: Mapping[Path, StoredObject], work: LocalWork) -> None:
         self._store = store
+        self._work = work
         self._top = top
         self._folders = {path: Attributes.of_object(marker) for path, marker in sorted(markers.items())}
         self._outcomes: dict[Path, Outcome] = {}
@@ -170,9 +172,11 @@ class Downloads:
             self._restore(target, path, attributes)
             if is_replacing:
                 os.fsync(file.fileno())  # or a power cut may leave neither the old bytes nor the new
+            self._work.require_unchanged(path, stored)
             partials.finish(partial, file, path)
         if not has_modes():  # Windows may set the time again when the file is closed
             self._restore(path, path, attributes)
+        self._store.record.add(path, stored["etag"], path.stat(), is_download=True)
         return True
 
     def _fill(self, stored: StoredObject, file: BinaryIO, reached: Reached) -> bool:

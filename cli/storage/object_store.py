@@ -15,6 +15,7 @@ from cli.storage.attributes import Attributes, is_folder
 from cli.storage.etags import Checksum
 from cli.storage.local_tree import read_error
 from cli.storage.parallel import Reached
+from cli.storage.transfer_record import TransferRecord
 from daemon.client import Client, segment
 from daemon.files.object_paths import path_of
 from mesh.errors import FreecloudError, UsageError
@@ -27,11 +28,12 @@ FOLDER_TYPE = "application/x-directory"
 
 
 class ObjectStore:
-    """The CLI's client for the objects of one bucket."""
+    """The CLI's client for the objects of one bucket. It records each local file that it finds equal to an object."""
 
     def __init__(self, client: Client, bucket: str, *, allow_stale: bool = False) -> None:
         self.client = client
         self.bucket = bucket
+        self.record = TransferRecord()
         self._stale = "true" if allow_stale else None
 
     def listing(self, prefix: str) -> dict[str, StoredObject]:
@@ -67,6 +69,7 @@ class ObjectStore:
                 if status.st_size > part_uploads.LARGE_BYTES:
                     upload = part_uploads.PartUpload(self.client, self.bucket, key, reached)
                     if joined := upload.send(content, status.st_size, content_type(path), headers):
+                        self.record.add(path, joined["etag"], status)
                         return joined
                     content.seek(0)
                 stored: StoredObject = self.client.send_file(
@@ -78,6 +81,7 @@ class ObjectStore:
             if isinstance(error.__cause__, OSError):  # the file failed while it was being sent
                 raise read_error(path, error.__cause__) from error
             raise
+        self.record.add(path, stored["etag"], status)
         return stored
 
     def put_folder(self, key: str, attributes: Attributes) -> StoredObject:
@@ -109,18 +113,22 @@ class ObjectStore:
         """Return whether a local file has exactly the object's bytes."""
         try:
             with path.open("rb") as file:
-                if os.fstat(file.fileno()).st_size != stored["size_bytes"]:
+                status = os.fstat(file.fileno())
+                if status.st_size != stored["size_bytes"]:
                     return False
                 checksum = Checksum(stored["etag"], stored["size_bytes"])
                 while data := file.read(READ_BYTES):
                     checksum.update(data)
-                return self.verify(stored, file, checksum)
+                is_equal = self.verify(stored, file, checksum)
         except OSError as error:
             raise read_error(path, error) from error
         except FreecloudError as error:
             if error.stable_code in ("precondition", "object.missing"):
                 return False
             raise
+        if is_equal:
+            self.record.add(path, stored["etag"], status)
+        return is_equal
 
     def verify(self, stored: StoredObject, file: BinaryIO, checksum: Checksum) -> bool:
         """Check a file whose bytes are all in `checksum`. If the ETag cannot decide, compare with the object itself."""

@@ -9,10 +9,10 @@ from cli import output
 from daemon.base.sizes import format_size
 from mesh.errors import FreecloudError
 
-Outcome = Literal["file", "folder", "updated", "removed", "unchanged", "excluded", "unsupported"]
-"""`file` and `folder` were transferred. `updated` changed only in mode or time."""
+Outcome = Literal["file", "folder", "updated", "removed", "unchanged", "excluded", "unsupported", "newer"]
+"""`file` and `folder` were transferred. `updated` changed only in mode or time. `newer` is local work that stayed."""
 
-SKIPPED: tuple[Outcome, ...] = ("unchanged", "excluded", "unsupported")
+SKIPPED: tuple[Outcome, ...] = ("unchanged", "excluded", "unsupported", "newer")
 
 
 class Summary:

@@ -1,7 +1,6 @@
 """`freecloud storage sync`: make a local folder and a folder in a bucket the same, by transferring what differs.
 
-No state is kept between runs. Sizes are compared, then checksums, then modes and times, so an interrupted sync
-continues where it stopped.
+Sizes are compared, then checksums, then modes and times, so an interrupted sync continues where it stopped.
 """
 
 from __future__ import annotations
@@ -20,6 +19,7 @@ from cli.storage import file_uploads, local_tree, partials, paths
 from cli.storage.attributes import Attributes, is_folder
 from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import Downloads
+from cli.storage.local_work import LocalWork
 from cli.storage.object_store import ObjectStore
 from cli.storage.parallel import Reached, try_each
 from cli.storage.public import warn_of_withheld_uploads
@@ -40,6 +40,7 @@ NODE_KEY = "identity/node.pem"
 def run(options: argparse.Namespace) -> int:
     sync = _begin(options)
     steps = _download(sync, options) if options.down else _upload(sync, options)
+    sync.work.add_kept_to(sync.summary)
     verb = "download" if options.down else "upload"
     verb = f"would {verb}" if options.dry_run else f"{verb}ed"
     if not steps and not sync.summary.errors:
@@ -72,7 +73,7 @@ def _begin(options: argparse.Namespace) -> Sync:
                 output.warn(f"syncing to the new folder {prefix}: {hint}")
         if options.down:  # a typing mistake must not empty the folder
             raise MissingError(f"no objects under {prefix or '/'!r} in bucket {options.bucket}", hint=hint)
-    return Sync(store, folder, prefix, objects, excludes, Summary(), deletes=options.delete)
+    return Sync(store, folder, prefix, objects, excludes, Summary(), LocalWork(store, options), deletes=options.delete)
 
 
 def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
@@ -122,20 +123,21 @@ def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
     if sync.store.client.was_stale and (options.delete or replaces):
         raise _no_quorum()
     _confirm(sync, options, plan.steps)
+    steps = _without_kept_work(sync, plan.steps)
     markers = {path: sync.objects[key] for key, path in plan.places.items() if is_folder(sync.objects[key])}
-    downloads = Downloads(sync.store, sync.folder, markers if plan.steps or plan.tree.partials else {})
+    downloads = Downloads(sync.store, sync.folder, markers if plan.steps or plan.tree.partials else {}, sync.work)
 
     def get(step: Step, reached: Reached) -> Outcome:
         downloads.get(sync.objects[step.key], step.path, reached, is_same=step.outcome == "updated")
         return step.outcome
 
     with downloads.folders_prepared(sync.summary):
-        removals = [step for step in plan.steps if step.action == "remove"]
+        removals = [step for step in steps if step.action == "remove"]
         if options.delete and not sync.summary.errors:
             _make_writable(plan, removals)
             removals = _clear_the_way(sync, options, plan, removals)
             downloads.prepare_folders()
-        _take(sync, options, [step for step in plan.steps if step.action != "remove"], get)
+        _take(sync, options, [step for step in steps if step.action != "remove"], get)
         if _may_remove(sync, removals) and not sync.summary.errors:
             _remove_partials(sync, plan)
             _remove_local(sync, options, removals)
@@ -144,18 +146,22 @@ def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
     return plan.steps
 
 
+def _without_kept_work(sync: Sync, steps: list[Step]) -> list[Step]:
+    """Ask about the local work that these steps destroy, and leave out those that the user does not allow."""
+    replaced = [step.path for step in steps if step.replaces_newer and step.action == "replace"]
+    deleted = [step.path for step in steps if step.replaces_newer and step.action == "remove"]
+    kept = sync.work.ask(replaced=replaced, deleted=deleted)
+    return [step for step in steps if step.path not in kept]
+
+
 def _confirm(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> None:
     """List what the sync would destroy and ask about it, if the user has turned that on."""
     removals = [step for step in steps if step.action == "remove" and not sync.summary.errors]
-    newer = [step for step in steps if step.replaces_newer]
-    if not (removals or newer) or not confirmation.is_wanted(options):
+    if not removals or not confirmation.is_wanted(options):
         return
     for step in removals:
         output.note(f"- {step.path if options.down else step.key}", as_is=True)
-    if removals:
-        output.note(f"would delete {_deletion(sync, options, removals)}")
-    for step in newer:
-        output.note(f"would replace the newer local file {step.path}")
+    output.note(f"would delete {_deletion(sync, options, removals)}")
     confirmation.require("Continue?")
 
 
@@ -261,6 +267,7 @@ def _clear_the_way(sync: Sync, options: argparse.Namespace, plan: DownPlan, remo
 
 def _remove_local(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> None:
     def remove(step: Step, reached: Reached) -> Outcome:
+        sync.work.require_unchanged(step.path, None)
         try:
             with suppress(FileNotFoundError):
                 step.path.rmdir() if step.is_folder else step.path.unlink()
@@ -306,4 +313,5 @@ def _record(sync: Sync, options: argparse.Namespace, step: Step, outcome: Outcom
     else:
         output.line(str(step.path) if options.down else step.key, mark=SIGNS[step.action])
     if step.replaces_newer:
-        output.warn(f"{'would replace' if options.dry_run else 'replaced'} the newer local file {step.path}")
+        verb = "delete" if step.action == "remove" else "replace"
+        output.warn(f"{f'would {verb}' if options.dry_run else f'{verb}d'} the newer local file {step.path}")

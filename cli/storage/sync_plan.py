@@ -6,16 +6,16 @@ import errno
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli.storage import file_names, file_uploads, local_tree
-from cli.storage.attributes import NS, Attributes, is_folder
+from cli.storage.attributes import Attributes, is_folder
 from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import needs_attributes, place_of
 from cli.storage.file_uploads import Source
 from cli.storage.local_tree import Tree, read_error
+from cli.storage.local_work import LocalWork
 from cli.storage.object_store import ObjectStore
 from cli.storage.summary import Outcome, Summary
 from cli.storage.transfers import check_apart
@@ -36,6 +36,7 @@ class Sync:
     objects: dict[str, StoredObject]
     excludes: Excludes
     summary: Summary
+    work: LocalWork
     deletes: bool
     removed: list[Step] = field(default_factory=list)  # so far; in a dry run, the removals that were shown
 
@@ -50,7 +51,7 @@ class Step:
     size_bytes: int
     outcome: Outcome
     source: Source | None = None  # of an upload
-    replaces_newer: bool = False  # a download overwrites other content that was modified later
+    replaces_newer: bool = False  # it replaces or deletes local work; see `local_work`
 
     @property
     def is_folder(self) -> bool:
@@ -158,22 +159,15 @@ def _step_down(sync: Sync, stored: StoredObject, path: Path, *, is_present: bool
     if not is_present:
         return Step("download", key, path, size_bytes, "file")
     if not sync.store.has_content_of(stored, path):
-        return Step("replace", key, path, size_bytes, "file", replaces_newer=_is_newer(path, stored))
+        return Step("replace", key, path, size_bytes, "file", replaces_newer=sync.work.is_at(path, stored))
     return Step("replace", key, path, size_bytes, "updated") if needs_attributes(stored, path) else None
-
-
-def _is_newer(path: Path, stored: StoredObject) -> bool:
-    """Compare a file's modification time with the one stored in an object, or else with the time of its upload."""
-    stored_ns = Attributes.of_object(stored).mtime_ns
-    if stored_ns is None:
-        stored_ns = int(datetime.fromisoformat(stored["modified_at"]).timestamp() * NS)
-    return path.stat().st_mtime_ns > stored_ns
 
 
 def _extra_files(sync: Sync, tree: Tree, extra: set[Path]) -> Iterator[Step]:
     for path in sorted(extra):
         if os.access(path, os.R_OK):
-            yield Step("remove", _key_of(sync, path), path, tree.files[path].st_size, "removed")
+            size_bytes, is_work = tree.files[path].st_size, sync.work.is_at(path, None)
+            yield Step("remove", _key_of(sync, path), path, size_bytes, "removed", replaces_newer=is_work)
         else:
             sync.summary.errors.append(read_error(path, OSError(errno.EACCES, os.strerror(errno.EACCES))))
 

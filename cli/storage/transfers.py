@@ -1,7 +1,7 @@
 """`freecloud storage upload` and `download`. Either command continues an interrupted run when it is repeated.
 
-An upload resumes at a file, or at a part of a large one, and a download at a byte. Neither keeps any state: they
-compare sizes and checksums.
+An upload resumes at a file, or at a part of a large one, and a download at a byte. Neither needs any state for
+that: they compare sizes and checksums.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from cli.storage.attributes import Attributes, is_folder
 from cli.storage.excludes import Excludes
 from cli.storage.file_downloads import Downloads, missing_error, place_of
 from cli.storage.file_uploads import Source
+from cli.storage.local_work import LocalWork
 from cli.storage.object_store import ObjectStore, content_type
 from cli.storage.parallel import Reached, try_each
 from cli.storage.summary import Outcome, Summary
@@ -134,7 +135,11 @@ def download(options: argparse.Namespace) -> int:
     check_apart(((str(path), key) for key, path in wanted), file_names.folded)
     # A key such as `./` must not change the mode of the folder that --to names.
     markers = {path: stored for (_, path), stored in wanted.items() if is_folder(stored) and path != top}
-    downloads = Downloads(store, top, markers)
+    work = LocalWork(store, options)
+    downloads = Downloads(store, top, markers, work)
+    newer = [path for (_, path), stored in wanted.items() if not is_folder(stored) and work.is_at(path, stored)]
+    kept = work.ask(replaced=newer)
+    wanted = {(key, path): stored for (key, path), stored in wanted.items() if path not in kept}
 
     def get(pair: tuple[str, Path], reached: Reached) -> tuple[tuple[str, Path], Outcome]:
         return pair, downloads.get(wanted[pair], pair[1], reached)
@@ -148,6 +153,7 @@ def download(options: argparse.Namespace) -> int:
     sizes, keys = [stored["size_bytes"] for stored in wanted.values()], [key for key, _ in wanted]
     with downloads.folders_prepared(summary):
         summary.errors += try_each(list(wanted), get, "downloaded", report, sizes, keys)
+    work.add_kept_to(summary)
     return summary.finish("downloaded", is_json=options.json)
 
 

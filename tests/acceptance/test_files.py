@@ -167,7 +167,7 @@ def test_two_folders_are_kept_the_same_by_what_differs(mesh: Cluster, tmp_path: 
     there.mkdir()
     (there / "only here").write_text("x")
     assert signs(second, str(there), "--down") == ["+"] * 6
-    assert signs(second, str(there), "--down", "--delete") == ["-"]
+    assert signs(second, str(there), "--down", "--delete", "--yes") == ["-"]
     assert same(here, there)
 
     (there / "notes.txt").write_text("changed, and of another length")

@@ -97,7 +97,7 @@ def test_a_folder_comes_back_and_an_unreadable_one_stops_nothing(node: Daemon, t
 def test_delete_removes_a_read_only_folder(node: Daemon, tmp_path: Path) -> None:
     mine = make_folder(tmp_path / "shrinking")
     storage(node, "sync", mine, "--exclude", "read-only")
-    storage(node, "sync", mine, "--down", "--delete")
+    storage(node, "sync", mine, "--down", "--delete", "--yes")
     assert not (mine / "read-only").exists()
 
 
@@ -119,7 +119,7 @@ def test_an_object_with_irregular_parts_is_compared_and_keeps_its_metadata(node:
     head = s3.head_object(**place)
     assert (head["ETag"], head["Metadata"]["owner"], head["Metadata"]["mode"]) == (etag, "me", "100600")
     file.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-    assert "downloaded 1 file" in storage(node, *sync, "--down")
+    assert "downloaded 1 file" in storage(node, *sync, "--down", "--yes")
     assert file.read_bytes() == content
 
 

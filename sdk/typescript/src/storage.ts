@@ -34,6 +34,8 @@ export interface OpenObject extends AsyncIterable<Uint8Array> {
   size: number;
   etag: string;
   contentType: string;
+  /** The modification time that the upload has stored, or else the time of the upload, in Unix milliseconds. */
+  modifiedMs: number;
   close: () => void;
 }
 
@@ -164,6 +166,7 @@ class Download implements OpenObject {
   readonly size: number;
   readonly etag: string;
   readonly contentType: string;
+  readonly modifiedMs: number;
   readonly #mesh: Mesh;
   readonly #call: Call;
   #reply: Reply;
@@ -177,6 +180,8 @@ class Download implements OpenObject {
     this.size = Number(reply.header("content-length"));
     this.etag = reply.header("etag")?.replaceAll('"', "") ?? "";
     this.contentType = reply.header("content-type") ?? "";
+    const stored = /^-?\d{1,10}(\.\d+)?$/.exec(reply.header("x-amz-meta-mtime") ?? "");
+    this.modifiedMs = stored ? Number(stored[0]) * 1000 : Date.parse(reply.header("last-modified") ?? "") || 0;
   }
 
   close(): void {

@@ -83,7 +83,8 @@ def test_files_keep_their_keys_and_lists_page(js, tmp_path):
     assert.equal((await storage.read("page.HTML", { bucket })).type, "text/html");
     fs.writeFileSync("target", "old");
     fs.symlinkSync("target", "link");
-    await storage.download("page.HTML", "link", { bucket });
+    await assert.rejects(storage.download("page.HTML", "link", { bucket }), { code: "download.newer-file" });
+    await storage.download("page.HTML", "link", { bucket, overwrite: true });
     assert.match(fs.readFileSync("target", "utf8"), /^Linux/);
     await storage.upload(new Blob([]).stream(), { bucket, key: "empty" });
     assert.equal((await storage.read("empty", { bucket })).size, 0);

@@ -115,4 +115,5 @@ def put_in_place(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bucket:
     for module in (buckets, storage, sync, transfers):
         monkeypatch.setattr(module, "client_of", lambda options: made)
     monkeypatch.setenv("FREECLOUD_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path.with_name(f"{tmp_path.name}-state")))
     return made

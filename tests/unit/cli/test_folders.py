@@ -431,7 +431,7 @@ def test_a_multipart_object_is_skipped_only_if_it_is_the_same(
         before = Path(folder, "a").stat()
         Path(folder, "a").write_bytes(CONTENT[:-1] + b"x")
         os.utime(Path(folder, "a"), ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert (main(down), Path("back/mine/a").read_bytes()) == (0, CONTENT)
+    assert (main(down), main([*down, "--yes"]), Path("back/mine/a").read_bytes()) == (4, 0, CONTENT)
     assert (main(up), bucket.sent) == (0, ["mine/a"])
 
 

@@ -71,7 +71,7 @@ def test_windows_resumes_replaces_and_cleans_up(windows: None, bucket: Bucket, d
         bucket.objects["mine/console.txt"], bucket.breaks_off_at = content, breaks_off_at
         assert main(down) == 5
     Path("mine/console.txt").write_bytes(b"old")
-    assert main(down) == 0
+    assert main([*down, "--yes"]) == 0
     assert bucket.fetched[-1] == ("mine/console.txt", 4)
     assert {path.name: path.read_bytes() for path in Path("mine").iterdir()} == {"console.txt": b"0123456789"}
 

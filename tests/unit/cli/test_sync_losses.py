@@ -1,4 +1,4 @@
-"""`storage sync` says what it destroys, and asks first only if the user turns that on."""
+"""`storage sync` says what it destroys, and asks about deletions if the user turns that on."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_delete_names_the_side_that_loses(bucket: Bucket, flags: tuple[str, ...]
     for flag, status in (("--dry-run", 0), ("--confirm", 4)):
         assert sync("--delete", flag, *flags) == status
         assert f"would delete {lost}" in capsys.readouterr().err and is_untouched(bucket)
-    assert sync("--delete", *flags) == 0
+    assert sync("--delete", "--yes", *flags) == 0
     assert f"deleted {lost}" in capsys.readouterr().err and not is_untouched(bucket)
 
 
@@ -80,6 +80,6 @@ def test_down_names_the_newer_files_that_it_replaces(bucket: Bucket, metadata: d
     steps = map(json.loads, capsys.readouterr().out.splitlines())
     assert [step["path"] for step in steps if step.get("replaces_newer")] == ["mine/edited"]
     assert (sync("--down", "--confirm"), Path("mine/edited").read_text()) == (4, "new")
-    assert (sync("--down"), Path("mine/edited").read_text()) == (0, "old")
+    assert (sync("--down", "--yes"), Path("mine/edited").read_text()) == (0, "old")
     warnings = [line for line in capsys.readouterr().err.splitlines() if line.startswith("warning")]
     assert warnings == ["warning: replaced the newer local file mine/edited"]

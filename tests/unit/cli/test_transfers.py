@@ -90,7 +90,7 @@ def test_an_object_that_never_rests_is_given_up(bucket: Bucket, down: list[str])
 def test_wrong_bytes_never_get_the_name(bucket: Bucket, down: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     Path("mine/a").write_bytes(b"old")
     bucket.garbles = True
-    assert main(down) == 1
+    assert main([*down, "--yes"]) == 1
     assert "MD5" in capsys.readouterr().err
     assert here() == {"a": b"old"}
 
@@ -124,7 +124,7 @@ def test_nothing_is_written_through_a_link(bucket: Bucket, down: list[str], caps
     Path("mine/a").symlink_to("../theirs/b")
     Path("mine/link").symlink_to("../theirs")
     bucket.objects["mine/link/b"] = b"ours"
-    assert main(down) == 1
+    assert main([*down, "--yes"]) == 1
     assert "mine/link is a symbolic link" in capsys.readouterr().err
     assert (Path("mine/a").read_bytes(), Path("theirs/b").read_bytes()) == (CONTENT, b"theirs")
 
@@ -294,6 +294,7 @@ def test_a_file_that_fails_is_named(
     bucket: Bucket, words: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Path("mine/a").write_bytes(b"other")
+    os.utime("mine/a", (0, 0))
     for name in ("send_file", "rest"):
         monkeypatch.setattr(bucket, name, Mock(side_effect=ExhaustedError("too much")))
     assert main(["storage", *words, "mine"]) == 1
@@ -315,14 +316,14 @@ def test_what_was_renamed_stays_until_it_has_arrived(
     Path("mine/b").write_bytes(CONTENT)
     for name in ("send_file", "rest"):
         monkeypatch.setattr(bucket, name, Mock(side_effect=ExhaustedError("too much")))
-    assert main(["storage", "sync", "mine", "--delete", *way]) == 1
+    assert main(["storage", "sync", "mine", "--delete", "--yes", *way]) == 1
     assert (tree(), list(bucket.objects)) == (["b"], ["mine/a"])
 
 
 def test_a_link_becomes_a_file_when_what_it_leads_to_goes(bucket: Bucket) -> None:
     Path("mine/first").write_bytes(CONTENT)
     Path("mine/a").symlink_to("first")
-    assert main(["storage", "sync", "mine", "--down", "--delete"]) == 0
+    assert main(["storage", "sync", "mine", "--down", "--delete", "--yes"]) == 0
     assert here() == {"a": CONTENT}
 
 

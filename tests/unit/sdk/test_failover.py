@@ -160,6 +160,26 @@ def test_a_download_continues_only_with_the_same_version(node, tmp_path) -> None
         assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"abcdef"]
 
 
+@pytest.mark.parametrize("time", ["x-amz-meta-mtime: 1500000000.5", "Last-Modified: Fri, 14 Jul 2017 02:40:00 GMT"])
+def test_a_download_replaces_an_earlier_download_but_not_newer_work(node, tmp_path, time) -> None:
+    path = tmp_path / "key"
+
+    def download(data: bytes, *, overwrite: bool = False) -> bytes:
+        with connect(node(content(data, 200, f'ETag: "v1"\r\n{time}\r\n'))) as cloud:
+            return cloud.storage.download("key", path, overwrite=overwrite).read_bytes()
+
+    path.write_bytes(b"one")
+    assert (download(b"one"), download(b"two")) == (b"one", b"two")
+    path.write_bytes(b"work")
+    with pytest.raises(freecloud.ConflictError, match="newer than the object"):
+        download(b"two")
+    assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"work"]
+    assert download(b"two", overwrite=True) == b"two"
+    path.write_bytes(b"outdated")
+    os.utime(path, (10**9, 10**9))
+    assert download(b"two") == b"two"
+
+
 def test_a_followed_log_repeats_no_line_and_reports_a_gap(node) -> None:
     first = node(lines(*log("a", "b", "a"), ends=False), lines(*log("z", second=5), ends=False))
     second = node(lines(*log("old", "a", "b", "a", "a", "c"), ends=False))

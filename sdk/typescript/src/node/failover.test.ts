@@ -146,6 +146,27 @@ test("a download of an object that changes raises, and leaves the old file", asy
   expect([readdirSync(folder), readFileSync(join(folder, "a"), "utf8")]).toEqual([["a"], "old"]);
 });
 
+test("a download replaces an earlier download, but not newer work", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "sdk-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const path = join(folder, "a");
+  let [content, mtime] = ["one", "1500000000"];
+  const { cloud } = await meshOf((response) => response.writeHead(200, { "x-amz-meta-mtime": mtime }).end(content));
+  const download = (overwrite?: boolean) =>
+    cloud.storage.download("a", path, { overwrite }).then(() => readFileSync(path, "utf8"));
+  writeFileSync(path, "one");
+  expect(await download()).toBe("one");
+  content = "two";
+  expect(await download()).toBe("two");
+  writeFileSync(path, "work");
+  await expect(download()).rejects.toMatchObject({ code: "download.newer-file" });
+  expect([readdirSync(folder), readFileSync(path, "utf8")]).toEqual([["a"], "work"]);
+  expect(await download(true)).toBe("two");
+  writeFileSync(path, "outdated");
+  mtime = "9000000000";
+  expect(await download()).toBe("two");
+});
+
 test.each([
   ["a log", "1a 2b", "1a 2b 2b 2c 3d", "a b lost b c d"],
   ["a log", "1a 2b", "4e", "a b lost lines e"],

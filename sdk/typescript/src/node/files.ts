@@ -1,17 +1,25 @@
 /** Uploads from local files, and downloads to them. */
 
-import { randomUUID } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { createReadStream } from "node:fs";
 import { open, realpath, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { Readable } from "node:stream";
 
 import type { Source } from "../endpoint.js";
-import { reasonOf, usage } from "../errorTree.js";
+import { localProblem } from "../errors.js";
+import { ConflictError, reasonOf, usage } from "../errorTree.js";
 import type { StoredObject } from "../schema.js";
 import { type BucketOptions, type Content, Storage, type UploadOptions } from "../storage.js";
 
 const CHUNK_BYTES = 256 * 1024;
+/** A downloaded file's modification time has this fraction of a second, 1/64, until something writes to the file. */
+const DOWNLOADED_NS = 15_625_000n;
+
+export interface DownloadOptions extends BucketOptions {
+  /** Also replace a file that is newer than the object, and is not an unedited download. */
+  overwrite?: boolean;
+}
 
 export class FileStorage extends Storage {
   /** Upload content, or the file at a path. */
@@ -23,24 +31,43 @@ export class FileStorage extends Storage {
   }
 
   /** Save an object. The file appears, or is replaced, only when the download is complete. */
-  async download(key: string, path: string, options?: BucketOptions): Promise<void> {
+  async download(key: string, path: string, { overwrite, ...options }: DownloadOptions = {}): Promise<void> {
     const old = await stat(path).catch(() => undefined);
     if (old && !old.isFile()) throw usage(`cannot write ${path}`, { detail: "it is not a regular file" });
     if (old) path = await realpath(path);
     const partial = join(dirname(path), `.freecloud-${randomUUID()}.partial`);
     const file = await open(partial, "wx", old?.mode).catch(failure(`cannot write ${path}`));
     try {
-      for await (const chunk of await this.open(key, options)) {
+      const object = await this.open(key, options);
+      for await (const chunk of object) {
         await file.writeFile(chunk).catch(failure(`cannot write ${path}`));
       }
       await file.sync().catch(failure(`cannot write ${path}`));
+      // On a file system that cannot set times, the file counts as edited.
+      await file.utimes(new Date(), Math.floor(Date.now() / 1000) + Number(DOWNLOADED_NS) / 1e9).catch(() => {});
       await file.close();
+      if (!overwrite && (await hasNewerWork(path, partial, object.modifiedMs).catch(failure(`cannot read ${path}`)))) {
+        const more = { detail: "it is newer than the object", hint: "pass { overwrite: true } to replace it" };
+        throw new ConflictError(localProblem("download.newer-file", `kept ${path}`, more));
+      }
       await rename(partial, path).catch(failure(`cannot write ${path}`));
     } finally {
       await file.close();
       await rm(partial, { force: true });
     }
   }
+}
+
+async function hasNewerWork(path: string, download: string, modifiedMs: number): Promise<boolean> {
+  const found = await stat(path, { bigint: true }).catch(() => undefined);
+  if (!found?.size || found.mtimeNs % 1_000_000_000n === DOWNLOADED_NS) return false;
+  return Number(found.mtimeMs) > modifiedMs && (await digestOf(path)) !== (await digestOf(download));
+}
+
+async function digestOf(path: string): Promise<string> {
+  const hash = createHash("sha256");
+  for await (const chunk of createReadStream(path)) hash.update(chunk as Buffer);
+  return hash.digest("hex");
 }
 
 function failure(title: string): (error: unknown) => never {

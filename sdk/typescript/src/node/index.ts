@@ -14,6 +14,7 @@ import { remoteEndpoint, socketEndpoint } from "./connections.js";
 import { FileStorage } from "./files.js";
 
 export * from "../exports.js";
+export type { DownloadOptions } from "./files.js";
 export type { FileStorage };
 
 /**

@@ -19,7 +19,7 @@ from freecloud._async.responses import AsyncResponse, AsyncStream
 from freecloud._async.session import AsyncSession
 from freecloud._async.streams import opened, run_operation
 from freecloud._bodies import FileBody
-from freecloud._files import file_errors, local_name, replacement
+from freecloud._files import file_errors, local_name, modified_time, replacement
 from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import async_run_blocking
 from freecloud.documents.files import (
@@ -46,6 +46,7 @@ class AsyncDownload(AsyncStream[bytes]):
 
     Attributes:
         size_bytes: The size of the whole object.
+        modified_s: The modification time that the upload has stored, or else the time of the upload, in Unix seconds.
     """
 
     def __init__(self, session: AsyncSession, response: AsyncResponse) -> None:
@@ -53,6 +54,7 @@ class AsyncDownload(AsyncStream[bytes]):
         self._session, headers = session, response.raw.headers
         self.size_bytes, self.etag = int(headers["Content-Length"]), headers["ETag"].strip('"')
         self.content_type: str = headers.get("Content-Type", "")
+        self.modified_s = modified_time(headers.get("x-amz-meta-mtime", ""), headers.get("Last-Modified", ""))
         self._position = self._breaks = 0
 
     async def read(self) -> bytes:
@@ -174,11 +176,16 @@ class AsyncStorage:
         *,
         bucket: str = DEFAULT_BUCKET,
         version: str | None = None,
+        overwrite: bool = False,
     ) -> Path:
-        """Save an object as the file `to`, or in that folder, and return its path. The file appears only when whole."""
+        """Save an object as the file `to`, or in that folder, and return its path. The file appears only when whole.
+
+        Args:
+            overwrite: Also replace a file that is newer than the object, and is not an unedited download.
+        """
         path = await async_run_blocking(partial(local_name, key, to))
         async with await self.open(key, bucket=bucket, version=version) as download:
-            with file_errors("write", path), replacement(path) as file:
+            with file_errors("write", path), replacement(path, download.modified_s, overwrite=overwrite) as file:
                 async for chunk in download:
                     await async_run_blocking(partial(file.write, chunk))
         return path

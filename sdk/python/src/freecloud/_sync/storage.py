@@ -17,7 +17,7 @@ from typing import BinaryIO, cast
 
 from freecloud._addresses import route
 from freecloud._bodies import FileBody
-from freecloud._files import file_errors, local_name, replacement
+from freecloud._files import file_errors, local_name, modified_time, replacement
 from freecloud._request import OPERATION_S, Request
 from freecloud._runtime import run_blocking
 from freecloud._sync.responses import Response, Stream
@@ -47,6 +47,7 @@ class Download(Stream[bytes]):
 
     Attributes:
         size_bytes: The size of the whole object.
+        modified_s: The modification time that the upload has stored, or else the time of the upload, in Unix seconds.
     """
 
     def __init__(self, session: Session, response: Response) -> None:
@@ -54,6 +55,7 @@ class Download(Stream[bytes]):
         self._session, headers = session, response.raw.headers
         self.size_bytes, self.etag = int(headers["Content-Length"]), headers["ETag"].strip('"')
         self.content_type: str = headers.get("Content-Type", "")
+        self.modified_s = modified_time(headers.get("x-amz-meta-mtime", ""), headers.get("Last-Modified", ""))
         self._position = self._breaks = 0
 
     def read(self) -> bytes:
@@ -175,11 +177,16 @@ class Storage:
         *,
         bucket: str = DEFAULT_BUCKET,
         version: str | None = None,
+        overwrite: bool = False,
     ) -> Path:
-        """Save an object as the file `to`, or in that folder, and return its path. The file appears only when whole."""
+        """Save an object as the file `to`, or in that folder, and return its path. The file appears only when whole.
+
+        Args:
+            overwrite: Also replace a file that is newer than the object, and is not an unedited download.
+        """
         path = run_blocking(partial(local_name, key, to))
         with self.open(key, bucket=bucket, version=version) as download:
-            with file_errors("write", path), replacement(path) as file:
+            with file_errors("write", path), replacement(path, download.modified_s, overwrite=overwrite) as file:
                 for chunk in download:
                     run_blocking(partial(file.write, chunk))
         return path

@@ -132,6 +132,7 @@ class Finding(TypedDict):
     ok: bool  # whether the check passed
     text: str  # what was found
     hint: str  # what to do; empty if the check passed
+    is_warning: NotRequired[bool]  # true if the check passed, but its text needs attention
     command: NotRequired[str]  # shell command that installs or fixes what containers need; also given with a note
 
 
@@ -506,6 +507,7 @@ PRINTED: dict[str, Any] = {
     "backup list": BackupArchives,
     "backup remove": BackupRemoved,
     "backup schedule set": backup_schedule.BackupScheduleState,
+    "backup schedule change": backup_schedule.BackupScheduleState,
     "backup schedule show": backup_schedule.BackupScheduleState,
     "backup schedule run": backup_schedule.BackupScheduleState,
     "backup schedule resume": backup_schedule.BackupScheduleState,

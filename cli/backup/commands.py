@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.backup import listing, location_flags, passphrase, schedule
 from cli.options import LINUX_ONLY, home_of, is_linux, mesh_of, verb, verbs
+from daemon.backup import MANUAL_LEVEL
 from daemon.base.sizes import format_size
-from mesh.errors import MissingError, UsageError
+from mesh.errors import FreecloudError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import BackupRemoved
@@ -91,7 +92,7 @@ def create(options: argparse.Namespace) -> int:
         return _create_incremental(options)
     if options.location == "-" and options.json:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
-    with _context(options) as context:
+    with _creating(options) as context:
         location = location_flags.destination(options, operations.mesh_id(context.client))
         signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished archive
         try:
@@ -106,7 +107,7 @@ def _create_incremental(options: argparse.Namespace) -> int:
 
     if options.location == "-":
         raise UsageError("an incremental backup cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
-    with _context(options) as context:
+    with _creating(options) as context:
         place = location_flags.directory(options, writing=True)
         signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding releases the repository
         report = incremental.create(options, place, context)
@@ -210,6 +211,25 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
     home = home_of(options)
     with announced(socket := home / "run" / "daemon.sock"), _Progress() as progress:
         yield Context(Client(socket, checks_level=True), home, progress.show, progress.warn)
+
+
+@contextmanager
+def _creating(options: argparse.Namespace) -> Iterator[Context]:
+    """Check a local destination first. Afterwards, tell the mesh of a complete backup, so that `status` knows of it."""
+    from daemon.backup.archiving.records import archive_level
+
+    with _context(options) as context:
+        from cli.backup import folders  # it needs Linux
+
+        is_recorded = archive_level(context.client) >= MANUAL_LEVEL
+        if not location_flags.is_s3(options):
+            folders.prepare_for_create(options, context.home)
+        yield context
+        if is_recorded and not context.omissions:
+            try:
+                context.client.post("/v1/backup/manual")
+            except FreecloudError as error:
+                context.warn(f"the backup is complete, but `freecloud status` will not know of it: {error}")
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:

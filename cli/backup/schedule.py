@@ -1,17 +1,18 @@
-"""`freecloud backup schedule set`, `show`, `run`, `resume` and `remove`."""
+"""`freecloud backup schedule set`, `change`, `show`, `run`, `resume` and `remove`."""
 
 from __future__ import annotations
 
 import argparse
 import os
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from cli import output
+from cli import confirmation, output
 from cli.backup import location_flags, passphrase
-from cli.options import about, client_of, duration_ms, node_of, verb, verbs
+from cli.options import about, client_of, duration_ms, home_of, node_of, verb, verbs
 from daemon.base.sizes import format_size
-from mesh.errors import ConflictError, FailedError, RefusedError, UsageError
+from mesh.errors import ConflictError, FailedError, MissingError, RefusedError, UsageError
 
 if TYPE_CHECKING:
     from daemon.client import Client
@@ -22,6 +23,8 @@ Period = Literal["keep_daily", "keep_weekly", "keep_monthly"]
 PATH = "/v1/backup/schedule"
 KEEP = 7
 PERIODS: tuple[tuple[Period, str], ...] = (("keep_daily", "day"), ("keep_weekly", "week"), ("keep_monthly", "month"))
+RETENTION: tuple[Literal["keep"] | Period, ...] = ("keep", *dict(PERIODS))
+DELETIONS_SHOWN = 10
 SET_S, LIST_S, POLL_S = 90.0, 45.0, 0.5
 CA_CHARS_MAX = 16 * 1024
 
@@ -41,27 +44,47 @@ def configure(place: Any) -> None:
     )
     setter = verb(inner, "set", "test a destination, and set or replace the schedule", set_schedule, SET_EXAMPLE)
     setter.add_argument("location", help="a folder on the node, or s3://BUCKET/PREFIX/")
-    timing = setter.add_mutually_exclusive_group(required=True)
-    timing.add_argument("--every", metavar="DURATION", help="interval, such as 24h; the first backup starts now")
-    timing.add_argument("--cron", metavar="EXPR", help='cron expression, such as "0 3 * * *"')
-    setter.add_argument("--timezone", metavar="ZONE", help="time zone of --cron, such as Europe/Berlin (default: UTC)")
+    _add_times_and_retention(setter, is_new=True)
     summary = "write to a restic repository, which stores only what has changed, and verify it weekly"
     setter.add_argument("--incremental", action="store_true", help=summary)
-    keep = f"number of the newest scheduled backups to keep (default: {KEEP})"
-    setter.add_argument("--keep", type=int, default=KEEP, metavar="N", help=keep)
-    for name, unit in PERIODS:
-        summary = f"also keep the last backup of each of N {unit}s"
-        setter.add_argument(f"--{name.replace('_', '-')}", type=int, default=0, metavar="N", help=summary)
     node = "trusted node that makes the backups (default: this node for a folder, any for a bucket)"
     about(setter, "--on", "node", metavar="NODE", help=node)
     location_flags.add_s3_flags(setter)
     passphrase.add_flag(setter)
+    summary = "change the times or the retention, and keep the rest"
+    changer = verb(inner, "change", summary, change, "freecloud backup schedule change --every 12h --keep 14")
+    _add_times_and_retention(changer, is_new=False)
+    changer.add_argument("--yes", action="store_true", help="do not ask if a shorter retention deletes backups")
     verb(inner, "show", "show the schedule and its last results", show, "freecloud backup schedule show")
     runner = verb(inner, "run", "back up now, to the schedule's destination", run, "freecloud backup schedule run")
     runner.add_argument("--yes", action="store_true", help="do not ask before older archives are deleted")
     runner.add_argument("--no-wait", action="store_true", help="return without waiting for the backup")
     verb(inner, "resume", "start a schedule that a restore has paused", resume, "freecloud backup schedule resume")
     verb(inner, "remove", "stop scheduled backups, and keep the archives", remove, "freecloud backup schedule remove")
+
+
+def _add_times_and_retention(parser: argparse.ArgumentParser, *, is_new: bool) -> None:
+    every, zone = "interval, such as 24h", "time zone of --cron, such as Europe/Berlin"
+    keep = "number of the newest scheduled backups to keep"
+    if is_new:
+        every, zone, keep = (
+            f"{every}; the first backup starts now",
+            f"{zone} (default: UTC)",
+            f"{keep} (default: {KEEP})",
+        )
+    timing = parser.add_mutually_exclusive_group(required=is_new)
+    timing.add_argument("--every", metavar="DURATION", help=every)
+    timing.add_argument("--cron", metavar="EXPR", help='cron expression, such as "0 3 * * *"')
+    parser.add_argument("--timezone", metavar="ZONE", help=zone)
+    parser.add_argument("--keep", type=int, default=KEEP if is_new else None, metavar="N", help=keep)
+    for name, unit in PERIODS:
+        summary = f"also keep the last backup of each of N {unit}s"
+        parser.add_argument(f"--{name.replace('_', '-')}", type=int, metavar="N", help=summary)
+
+
+def _times_and_retention(options: argparse.Namespace) -> dict[str, Any]:
+    every_s = None if options.every is None else duration_ms(options.every) // 1000
+    return {"every_s": every_s} | {name: getattr(options, name) for name in ("cron", "timezone", *RETENTION)}
 
 
 def set_schedule(options: argparse.Namespace) -> int:
@@ -71,20 +94,54 @@ def set_schedule(options: argparse.Namespace) -> int:
     if node_of(options):
         hint = "run it on a trusted node's machine, for example over SSH"
         raise UsageError("`freecloud backup schedule set` does not work with a remote node", hint=hint)
-    every_s = None if options.every is None else duration_ms(options.every) // 1000
-    request: dict[str, Any] = {"every_s": every_s, "cron": options.cron, "keep": options.keep, "node": options.on}
+    request = _times_and_retention(options) | {"node": options.on, "incremental": options.incremental}
     is_bucket, client = location_flags.is_s3(options), client_of(options)
     if options.location == "-":
         raise UsageError("scheduled backups cannot go to stdout", hint="name a folder, or s3://BUCKET/PREFIX/")
     operations.mesh_id(client)
-    request |= {name: getattr(options, name) for name in ("timezone", "incremental", *dict(PERIODS))}
     request |= _bucket(options) if is_bucket else {"location": os.path.abspath(options.location)}  # noqa: PTH100
-    tested = client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)  # before any prompt
+    tested = _test_destination(options, client, request)  # before the passphrase is asked for
     key = incremental.key_for(options, tested["schedule"]["repository_salt"] or "", request["location"])
     request["key"] = f"{key.memory_kib}:{key.passes}:{key.salt.hex()}:{key.key.hex()}"
     _print(options, client.call("PUT", PATH, body=request, timeout=SET_S))
     output.note("keep the passphrase somewhere outside this mesh: a restore needs it, and the mesh cannot show it")
     return 0
+
+
+def _test_destination(options: argparse.Namespace, client: Client, request: dict[str, Any]) -> Any:
+    """Have the node test the destination. If that is a missing folder of this machine, offer to create it."""
+    from cli.backup import folders
+
+    try:
+        return client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)
+    except MissingError:
+        is_here = options.on is None or options.on == client.get("/v1/status")["node"]["name"]
+        if not is_here or location_flags.is_s3(options) or os.path.lexists(request["location"]):
+            raise
+    folders.offer_to_create(Path(request["location"]), home_of(options))
+    return client.call("PUT", PATH, body=request | {"dry_run": True}, timeout=SET_S)
+
+
+def change(options: argparse.Namespace) -> int:
+    client, request = client_of(options), _times_and_retention(options)
+    if all(value is None for value in request.values()):
+        raise UsageError("nothing to change", hint="add --every, --cron, --timezone or --keep")
+    retention = {name: request[name] for name in RETENTION if request[name] is not None}
+    schedule = client.get(PATH)["schedule"]
+    if schedule and not options.yes and any(count < schedule[name] for name, count in retention.items()):
+        _confirm_retention(client.call("GET", f"{PATH}/archives", query=retention, timeout=LIST_S))
+    _print(options, client.call("PATCH", PATH, body=request))
+    return 0
+
+
+def _confirm_retention(stored: StoredArchives) -> None:
+    if not stored["expiring"]:
+        return
+    names = [each["name"] for each in stored["archives"] if each["expires_next"]][:DELETIONS_SHOWN]
+    if rest := stored["expiring"] - len(names):
+        names.append(f"{rest} more")
+    loss = f"the schedule would keep {_retention(stored)}, so its next backup deletes {', '.join(names)}"
+    confirmation.require_for_loss("a shorter retention", [loss], "Change it anyway?")
 
 
 def show(options: argparse.Namespace) -> int:

@@ -102,7 +102,10 @@ def _print(finding: Finding) -> None:
     """Print a finding. Its command gets a line of its own, which is never wrapped, so that it can be copied."""
     command = finding.get("command")
     text = finding["text"] + (" — run:" if command else f" — {finding['hint']}" if finding["hint"] else "")
-    output.sentence(text, mark="ok" if finding["ok"] else "!!", colour="green" if finding["ok"] else "red")
+    if finding.get("is_warning"):
+        output.sentence(text, mark="!!", colour="yellow")
+    else:
+        output.sentence(text, mark="ok" if finding["ok"] else "!!", colour="green" if finding["ok"] else "red")
     if command:
         output.line(f"     {command}")
 
@@ -303,6 +306,8 @@ def _daemon(client: Client, *, here: bool, keepalived_config: Path | None = None
             yield _finding(True, f"note: {warning}")
         elif not warning.startswith(told):
             yield _finding(False, warning)
+    if missing := status.get("missing_backup"):  # the node works, so a script that checks it must not fail
+        yield {"ok": True, "text": f"{missing['summary']} — {missing['hint']}", "hint": "", "is_warning": True}
 
 
 def _certificate(client: Client) -> ApiCertificate | None:

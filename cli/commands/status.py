@@ -100,6 +100,8 @@ def _warn(status: Status) -> int:
     for warning in status["warnings"]:
         if warning not in shown:
             output.warn(warning)
+    if missing := status.get("missing_backup"):
+        output.warn(f"{missing['summary']}; {missing['hint']}")
     for suggestion in status.get("suggestions", []):
         output.note(f"hint: {suggestion}")
     return 0

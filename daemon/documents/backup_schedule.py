@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
+DataKind = Literal["tables", "objects", "volumes", "postgres"]
+
 
 class BackupRun(TypedDict):
     """A run of the backup schedule."""
@@ -109,8 +111,9 @@ class StoredArchives(TypedDict):
 
 
 class BackupCoverage(TypedDict):
-    """The kinds of data that a mesh holds, and whether the schedule has saved them."""
+    """The kinds of data that a mesh holds, and when a backup last saved them."""
 
-    data: list[Literal["tables", "objects", "volumes", "postgres"]]  # Empty in a mesh without data
+    data: list[DataKind]  # Empty in a mesh without data
     scheduled: bool  # Whether the mesh has a backup schedule
-    last_success_at: str | None  # Start of its latest successful run; `freecloud backup create` is not recorded
+    last_success_at: str | None  # Start of its latest successful run
+    last_manual_at: str | None  # End of the latest complete `freecloud backup create`

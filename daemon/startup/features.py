@@ -76,6 +76,7 @@ from daemon.apps.projects import CHECKPOINTS_PREFIX as PROJECT_CHECKPOINTS
 from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
 from daemon.apps.projects import RECORD_PREFIX as PROJECT_RECORD
 from daemon.apps.projects import UNFINISHED_PREFIX as UNFINISHED_RELEASE
+from daemon.backup import MANUAL as MANUAL_BACKUP
 from daemon.backup import MARKER as RESTORE_MARKER
 from daemon.backup.schedule.messages import RECORD as SCHEDULE
 from daemon.backup.secret_kinds import Treatment
@@ -281,8 +282,9 @@ FEATURES = (
         backup_schedule.OPERATIONS,
         tasks={"backups": lambda s: s.backups.run},
         warnings={"backups": lambda s: s.backups.warnings()},
+        extend_status=backup_schedule.extend_status,
         node_hooks=lambda _: NodeHooks(removal_notices=lambda s, member: s.backups.removal_notices(member)),
-        secret_kinds={SCHEDULE: Treatment.CONVERTED},
+        secret_kinds={SCHEDULE: Treatment.CONVERTED, MANUAL_BACKUP: Treatment.LEFT_OUT},
         backup="daemon.backup.rules.schedule",
     ),
     Feature("versions, renames and uploads", (*versions.OPERATIONS, *renames.OPERATIONS, *uploads.OPERATIONS)),

@@ -164,7 +164,13 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
             assert (answer.status, answer.problem["code"]) == (403, "recover.not-needed")
         elif (
             operation.path.startswith(
-                ("/v1/backup/state", "/v1/backup/bundles", "/v1/backup/blobs", "/v1/backup/restore")
+                (
+                    "/v1/backup/state",
+                    "/v1/backup/bundles",
+                    "/v1/backup/blobs",
+                    "/v1/backup/restore",
+                    "/v1/backup/manual",
+                )
             )
             and (scope == "admin")
         ) or (operation.method, operation.path, scope) == ("PUT", "/v1/backup/schedule", "admin"):

@@ -221,6 +221,41 @@ def test_status_warns_without_a_run_while_the_disk_is_away(node: Daemon, tmp_pat
 
 
 @pytest.mark.nightly
+def test_status_warns_of_a_schedule_whose_folder_is_in_the_state_directory(node: Daemon, tmp_path: Path) -> None:
+    (folder := tmp_path / "backups").mkdir()
+    backup(node, "schedule", "set", folder, "--cron", "@yearly")
+    folder.symlink_to(shutil.move(folder, node.home / "backups"))
+    wait_until("status warns", lambda: f"is in the state directory {node.home}" in str(problems(node)))
+    node.client.delete(PATH)
+
+
+@pytest.mark.nightly
+def test_a_change_keeps_the_key_and_names_the_backups_that_would_go(node: Daemon, tmp_path: Path) -> None:
+    assert "no backup schedule" in backup(node, "schedule", "change", "--keep", "1", status=3).err
+    backup(node, "schedule", "set", tmp_path, "--cron", "@yearly", "--timezone", "Asia/Tokyo")
+    (finding,) = (each for each in node.run("doctor", "--json").json["findings"] if each.get("is_warning"))
+    assert finding["ok"] and "its first scheduled backup has not been made yet" in finding["text"]
+    backup(node, "schedule", "run")
+    (first,), before = tmp_path.glob("*.fcbackup"), schedule_of(node)
+    for words, message in (
+        ((), "nothing to change"),
+        (("--keep", "1"), f"its next backup deletes {first.name}"),
+        (("--keep", "0"), "cannot keep 0"),
+        (("--every", "5s"), "between 1m and"),
+        (("--every", "1h", "--timezone", "UTC"), "needs a cron expression"),
+    ):
+        assert message in backup(node, "schedule", "change", *words, status=2).err
+    assert schedule_of(node) == before
+    backup(node, "schedule", "change", "--cron", "0 0 2 1 *", "--keep", "1", "--yes")
+    next_at = schedule_of(node)["next_at"]
+    assert schedule_of(node) == before | {"cron": "0 0 2 1 *", "keep": 1, "next_at": next_at}
+    assert next_at.endswith("-01-01T15:00:00Z")
+    backup(node, "schedule", "run", "--yes")
+    assert not first.exists() and "verified" in backup(node, "verify", tmp_path).out
+    node.client.delete(PATH)
+
+
+@pytest.mark.nightly
 def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path: Path) -> None:
     backup(node, "schedule", "set", tmp_path, "--cron", "@yearly", "--timezone", "asia/tokyo")
     before = schedule_of(node)
@@ -232,6 +267,7 @@ def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path:
     )
     for words, status, message in (
         ((tmp_path / "absent", "--every", "1h"), 3, "does not exist"),
+        ((node.home / "logs", "--every", "1h"), 4, "is in the state directory"),
         ((tmp_path, "--every", "5s"), 2, "between 1m and"),
         ((tmp_path, "--cron", "61 * * * *"), 2, "invalid cron"),
         ((tmp_path, "--cron", "@daily", "--timezone", "Mars/Olympus"), 2, "not the name of a time zone"),

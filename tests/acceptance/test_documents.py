@@ -100,6 +100,7 @@ COMMANDS = (
     "storage remote rotate s3 --access-key-id TESTKEY",
     "storage remote remove s3 --delete-data",
     "backup schedule set {migrations} --cron @yearly --passphrase-file {manifest}.passphrase",
+    "backup schedule change --keep 9",
     "backup schedule show",
     "backup schedule resume",
     "backup schedule run",
@@ -637,6 +638,9 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
     wanted = {"location": str(node.home.parent), "cron": "@yearly", "keep": 1, "key": key}
     assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
     assert ask.as_owner("PUT", path, wanted) == ask("GET", path) == ask("POST", f"{path}/resume")
+    assert ask("PATCH", path, {"keep_weekly": 2})["schedule"]["keep_weekly"] == 2
+    assert ask("GET", "/v1/status")["missing_backup"]["scheduled"]
+    assert ask.as_owner("POST", "/v1/backup/manual")["last_manual_at"]
     was_seen = threading.Event()
 
     def hold_the_archive(request: Request) -> None:

@@ -74,8 +74,8 @@ def test_three_nodes_restart_in_turn_as_soon_as_the_wait_returns(mesh):
 
 
 def shown_outage(node):
-    """Return the lines of the first group that `status` prints, and those after it."""
-    lines = node.run("status").err.splitlines()
+    """Return the lines of the first group that `status` prints, and those after it, apart from the missing backup."""
+    lines = [line for line in node.run("status").err.splitlines() if not line.startswith("warning: this mesh has ")]
     end = next(at for at, line in enumerate(lines) if line.startswith("  what to do: "))
     return lines[: end + 1], lines[end + 1 :]
 

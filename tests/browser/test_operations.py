@@ -71,6 +71,37 @@ def test_a_backup_is_started_on_the_page_and_its_archive_verifies(page, mesh, fo
 
 
 @pytest.mark.nightly
+def test_the_schedule_is_changed_after_it_names_the_backups_that_would_go(page, mesh, folder):
+    node = mesh.nodes[0]
+    backup(node, "schedule", "change", "--keep", "5")
+    for _ in range(2):
+        backup(node, "schedule", "run")
+    visit(page, "/operations")
+    page.get_by_role("button", name="Change schedule").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("button", name="Save")).to_be_disabled()
+    dialog.get_by_label("Newest backups").fill("3")
+    expect(dialog).to_contain_text("the next backup deletes nothing")
+    dialog.get_by_label("Newest backups").fill("1")
+    expect(dialog).to_contain_text("The next backup will delete 2 older backups")
+    expect(dialog.get_by_role("listitem")).to_have_count(2)
+    dialog.get_by_label("Back up", exact=True).select_option("daily")
+    dialog.get_by_label("Time", exact=True).fill("04:30")
+    dialog.get_by_label("Time zone").fill("Mars/Olympus")
+    dialog.get_by_role("button", name="Save").click()
+    expect(dialog).to_contain_text("not the name of a time zone")
+    dialog.get_by_label("Time zone").fill("Asia/Tokyo")
+    expect(dialog).to_contain_text(
+        "freecloud backup schedule change --keep 1 --cron '30 4 * * *' --timezone Asia/Tokyo"
+    )
+    check_screen(page, "operations-backup-change")
+    dialog.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("group", name="Schedule")).to_contain_text("Daily at 04:30 Asia/TokyoKeeps 1 archive")
+    assert node.client.get(SCHEDULE)["schedule"]["next_at"].endswith("T19:30:00Z")
+    assert len(list(folder.glob("*.fcbackup"))) == 2
+
+
+@pytest.mark.nightly
 def test_the_removal_of_a_node_says_beforehand_what_ends_with_it(page, mesh, folder):
     node = mesh.nodes[0]
     share_link(node, folder, b"shared")
@@ -134,7 +165,12 @@ def test_a_running_and_a_failed_backup_are_shown(page, mesh, folder):
 def test_the_overview_warns_of_data_without_a_backup(own_mesh, blank_page, tmp_path):
     (node,), page = own_mesh.start(1), blank_page
     node.client.call("PUT", "/v1/buckets/photos")
-    assert node.client.get(COVERAGE) == {"data": [], "scheduled": False, "last_success_at": None}
+    assert node.client.get(COVERAGE) == {
+        "data": [],
+        "scheduled": False,
+        "last_success_at": None,
+        "last_manual_at": None,
+    }
     node.client.post("/v1/db/query", {"sql": "CREATE VIEW one AS SELECT 1"})
     assert node.client.get(COVERAGE)["data"] == []
     warnings = node.status()["warnings"]
@@ -152,9 +188,7 @@ def test_the_overview_warns_of_data_without_a_backup(own_mesh, blank_page, tmp_p
     backup(node, "schedule", "set", tmp_path, "--every", "24h")
     expect(page.get_by_role("group", name="Last success")).to_contain_text("on n1")
     expect(page.get_by_role("button", name="Back up now")).to_be_disabled()
-    with page.expect_response(f"**{COVERAGE}") as response:
-        visit(page, "/")
-    assert response.value.json()["last_success_at"]
+    visit(page, "/")
     expect(page.get_by_role("heading", name="Overview")).to_be_visible()
     expect(page.get_by_text("this mesh has SQL tables")).to_have_count(0)
 

@@ -26,7 +26,11 @@ def test_a_backup_brings_apps_secrets_rows_and_files_to_a_fresh_node(
     put(app.one, "photos", "heron.jpg", photo)
     archive, passphrase = tmp_path / "mesh.fcbackup", tmp_path / "passphrase"
     passphrase.write_text("correct horse battery staple")
+    assert "this mesh has SQL tables and files, but no backup is scheduled" in app.one.run("status").err
+    refused = app.other.run("backup", "create", str(app.other.home), "--passphrase-file", str(passphrase))
+    assert refused.status == 4 and "is in the state directory" in refused.err
     worked(app.other.run("backup", "create", str(archive), "--passphrase-file", str(passphrase)))
+    assert "missing_backup" not in app.other.status()
     assert photo[1000:1032] not in archive.read_bytes()
 
     fresh = new_mesh.add()

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from daemon.api.backup.backup_schedule import SET
+import re
+
+from daemon.api.backup.backup import require_local
+from daemon.api.backup.backup_schedule import CHANGE, SET
 from daemon.api.body import json_of
 from daemon.api.operations import Call
-from daemon.backup.coverage import describe_coverage
 from daemon.backup.schedule import management
 from daemon.documents.backup_schedule import BackupCoverage, StoredArchives
 from daemon.documents.backup_schedule import BackupScheduleState as State
 from daemon.web.auth import OWNER
-from mesh.errors import RefusedError
+from mesh.errors import RefusedError, UsageError
 
 
 async def show_schedule(call: Call) -> State:
@@ -23,6 +25,10 @@ async def set_schedule(call: Call) -> State:
         hint = "run `freecloud backup schedule set` on a trusted node's machine"
         raise RefusedError("an API token cannot set the backup schedule", why=why, hint=hint, code="backup.local-only")
     return await management.set_schedule(call.services, await json_of(call, SET))
+
+
+async def change_schedule(call: Call) -> State:
+    return await management.change_schedule(call.services, call.services.backups, await json_of(call, CHANGE))
 
 
 async def remove_schedule(call: Call) -> State:
@@ -38,8 +44,21 @@ async def run_schedule(call: Call) -> State:
 
 
 async def list_archives(call: Call) -> StoredArchives:
-    return await management.list_archives(call.services, call.services.backups)
+    assumed = {name: _count(call, name) for name in management.RETENTION if call.query(name)}
+    return await management.list_archives(call.services, call.services.backups, assumed)
+
+
+def _count(call: Call, name: str) -> int:
+    if not re.fullmatch(r"-?[0-9]{1,15}", text := call.query(name)):
+        raise UsageError(f"parameter {name!r} must be a whole number, not {text[:40]!r}")
+    return int(text)
 
 
 async def show_coverage(call: Call) -> BackupCoverage:
-    return describe_coverage(call.services, call.services.files, call.services.instances.store)
+    return call.services.backups.coverage.describe(call.services.files, call.services.instances.store)
+
+
+async def record_manual(call: Call) -> BackupCoverage:
+    require_local(call)
+    await call.services.backups.coverage.record_manual()
+    return await show_coverage(call)

@@ -32,6 +32,7 @@ from daemon.backup.archiving.locations import S3, Directory, Folder, Location, W
 from daemon.backup.archiving.repository import Repository, Snapshot
 from daemon.backup.archiving.restic import find_restic
 from daemon.backup.archiving.sections import Context
+from daemon.backup.own_folders import refuse_node_folder
 from daemon.base import child_job
 from daemon.base.reporting import LineReporter
 from daemon.client import Client
@@ -78,6 +79,8 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
     try:
         place = _directory(schedule)
         if job["job"] == "check":
+            if isinstance(place, Folder):
+                refuse_node_folder(place.path, Path(job["home"]))
             check(place)
             salt = _check_repository(place, job) if is_incremental else ""
             marker = disk_marker.mark(place) if isinstance(place, Folder) and schedule.get("should_mark") else ""

@@ -1,4 +1,4 @@
-"""Sets, shows, runs, resumes and removes the mesh's backup schedule, and lists its archives, for the API."""
+"""Sets, changes, shows, runs, resumes and removes the mesh's backup schedule, and lists its archives, for the API."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from daemon.backup.schedule.records import Record, Schedule
 from daemon.backup.schedule.runner import node_name, writer_of
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.backup.schedule.store import change_record, no_schedule, read_record, require_record
-from daemon.backup.schedule.timing import begun, requested
+from daemon.backup.schedule.timing import begun, requested, retimed
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
@@ -30,7 +30,7 @@ from mesh.names import NodeId
 from scheduler.manifest.schedule import ZONE_LEVEL, normalize_schedule, normalize_zone
 from storage.backends.settings import check_credential, check_settings
 
-PERIODS = ("keep_daily", "keep_weekly", "keep_monthly")
+RETENTION = ("keep", "keep_daily", "keep_weekly", "keep_monthly")
 PROGRESS_S = 2.0
 EVERY_S_MIN, EVERY_S_MAX = 60, 366 * 86_400
 KEEP_MAX = 10_000
@@ -75,15 +75,20 @@ async def request_run(core: NodeCore, backups: BackupScheduler) -> BackupSchedul
     return {"schedule": _document(core, record, backups.problem())}
 
 
-async def list_archives(core: NodeCore, backups: BackupScheduler) -> StoredArchives:
-    """List the destination from the schedule's node, or from this one if any node may write to it."""
-    schedule = require_record(core).schedule
+async def list_archives(core: NodeCore, backups: BackupScheduler, assumed: dict[str, int]) -> StoredArchives:
+    """List the destination from the schedule's node, or from this one if any node may write to it.
+
+    Args:
+        assumed: The `keep` fields that decide what expires, instead of the schedule's.
+    """
+    schedule, retention = require_record(core).schedule, _retention_of(assumed)
+    request = Archives(retention=json.dumps(retention) if retention else "")
     if schedule.node in ("", core.identity.node_id):
-        reply = await backups.archives()
+        reply = await backups.archives(request)
     else:
         _require_running(core, schedule, "cannot list the archives")
         deadline = deadline_in(LIST_S + 5)
-        reply = await core.peers.call(NodeId(schedule.node), LIST_ARCHIVES, Archives(), deadline=deadline)
+        reply = await core.peers.call(NodeId(schedule.node), LIST_ARCHIVES, request, deadline=deadline)
     listing: StoredArchives = json.loads(reply.listing)
     return listing
 
@@ -103,6 +108,35 @@ async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupSchedul
     document = _document(core, record, None)
     document["repository_salt"] = salt if salt and is_dry else None
     return {"schedule": document}
+
+
+async def change_schedule(core: NodeCore, backups: BackupScheduler, request: dict[str, Any]) -> BackupScheduleState:
+    """Change the times or the retention. The destination, the key and the results stay."""
+    if all(value is None for value in request.values()):
+        raise UsageError("nothing to change", hint="give an interval, a cron expression, a time zone or a retention")
+    retention, now_ms = _retention_of(request), await core.leaders_clock.now_ms()
+
+    def changed(found: Record | None) -> Record:
+        if found is None:
+            raise no_schedule()
+        return retimed(found, replace(_with_times(found.schedule, request), **retention), now_ms)
+
+    record = await change_record(core, changed)
+    assert record is not None, "`changed` changes the record or raises"
+    core.events.add("backup.scheduled", f"the schedule of the backups to {record.schedule.location} was changed")
+    return {"schedule": _document(core, record, backups.problem())}
+
+
+def _with_times(schedule: Schedule, request: dict[str, Any]) -> Schedule:
+    """Apply the times that a request has. A new cron expression keeps the zone, and a new zone the expression."""
+    times = {name: request[name] for name in ("every_s", "cron", "timezone") if request.get(name) is not None}
+    if not times:
+        return schedule
+    if "every_s" not in times and schedule.cron:
+        times = {"cron": schedule.cron, "timezone": schedule.timezone or None} | times
+    zone = _zone_of(times)
+    every_s, cron = _timing_of(times)
+    return replace(schedule, every_s=every_s, cron=cron, timezone=zone)
 
 
 async def resume_schedule(core: NodeCore) -> BackupScheduleState:
@@ -157,31 +191,35 @@ async def _report(core: NodeCore, backups: BackupScheduler, node: str) -> Progre
 
 
 def _schedule_of(core: NodeCore, request: dict[str, Any]) -> Schedule:
-    location, keep = request["location"], request["keep"]
+    location = request["location"]
     is_bucket = location.startswith("s3://")
     if not (is_bucket or location.startswith("/")) or not location.isprintable() or len(location) > TEXT_CHARS_MAX:
         why = f"it must be an absolute path or s3://BUCKET/PREFIX/, of at most {TEXT_CHARS_MAX} printable characters"
         raise UsageError("invalid location for backups", why=why)
-    if not 1 <= keep <= KEEP_MAX:
-        raise UsageError(f"cannot keep {keep} archives", why=f"the number must be between 1 and {KEEP_MAX}")
-    periods: dict[str, Any] = {name: request.get(name) or 0 for name in PERIODS}
-    for name, count in periods.items():
-        if not 0 <= count <= KEEP_MAX:
-            what = f"cannot keep {count} {name.removeprefix('keep_')} backups"
-            raise UsageError(what, why=f"the number must be between 0 and {KEEP_MAX}")
+    retention = _retention_of(request)
     node = "" if is_bucket else core.identity.node_id
     if request.get("node") is not None:
         member = find_member(core, request["node"])
         if not member.trusted or member.status is MemberStatus.REMOVED:
             raise UsageError(f"{member.name} cannot make backups", why="it is not a trusted node of this mesh")
         node = member.node_id
-    schedule = Schedule(location, *_timing_of(request), keep, node, 0, request.get("key") or "")
-    schedule = replace(schedule, incremental=bool(request.get("incremental")), timezone=_zone_of(request), **periods)
+    schedule = Schedule(location, *_timing_of(request), request["keep"], node, 0, request.get("key") or "")
+    schedule = replace(schedule, incremental=bool(request.get("incremental")), timezone=_zone_of(request), **retention)
     if not is_bucket:
         return schedule
     settings = check_settings("s3", strings_of(request, "settings") | {"bucket": location.split("/")[2]})
     credential = check_credential("s3", strings_of(request, "credential"))
     return replace(schedule, settings=settings, credential=credential, ca_pem=request.get("ca_pem") or "")
+
+
+def _retention_of(request: dict[str, Any]) -> dict[str, Any]:
+    """Return the `keep` fields that a request has."""
+    retention = {name: request[name] for name in RETENTION if request.get(name) is not None}
+    for name, count in retention.items():
+        least, kind = (1, "archives") if name == "keep" else (0, f"{name.removeprefix('keep_')} backups")
+        if not least <= count <= KEEP_MAX:
+            raise UsageError(f"cannot keep {count} {kind}", why=f"the number must be between {least} and {KEEP_MAX}")
+    return retention
 
 
 def _timing_of(request: dict[str, Any]) -> tuple[int, str]:

@@ -34,6 +34,7 @@ class Archives:
     """An RPC that asks a node to list the archives at the destination. The reply has the same type."""
 
     listing: str = ""  # in the reply, a `StoredArchives` document in JSON
+    retention: str = added(31, "")  # in the request, the `keep` fields to assume instead of the schedule's, in JSON
 
 
 @BACKUP.message("backup.progress")

@@ -76,6 +76,11 @@ def find_problem(
     if record.folder_problem and writer is Writer.RUNNING:
         summary = f"the scheduled backup cannot find {record.schedule.location} on {node}: {record.folder_problem}"
         return problem(summary, f"mount its disk, or {SET_AGAIN}", PATIENT)
+    if record.node_folder:
+        summary = (
+            f"the scheduled backup would be lost with {node}: {record.schedule.location} is in {record.node_folder}"
+        )
+        return problem(summary, "run `freecloud backup schedule set` with a folder on another disk, or an S3 bucket")
     if (checked := record.verification) is not None and checked.error and not checked.is_unfinished:
         advice = CORRECT_OBJECTS if checked.is_partial else VERIFY_AGAIN
         return problem(verification_summary(checked), advice)

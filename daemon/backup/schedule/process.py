@@ -36,13 +36,13 @@ async def check_destination(core: NodeCore, schedule_json: str) -> str:
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
-async def list_archives(core: NodeCore, turn: trio.Lock) -> Message:
+async def list_archives(core: NodeCore, turn: trio.Lock, retention: dict[str, int]) -> Message:
     """List the schedule's destination. Callers take turns, because each listing starts a process."""
     with trio.move_on_after(LIST_S):
         async with turn:
             schedule, mesh = replace(require_record(core).schedule, key=""), core.ledger.state.mesh
             assert mesh is not None, "the cluster state has a schedule"
-            request = {"job": "list", "schedule": asdict(schedule), "mesh": mesh.mesh_id}
+            request = {"job": "list", "schedule": asdict(schedule) | retention, "mesh": mesh.mesh_id}
             return await _run(core, request, lambda message: None)
     raise DeadlineError("cannot list the backup's destination", why=f"it did not respond in {LIST_S:.0f} s")
 

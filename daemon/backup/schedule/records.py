@@ -88,6 +88,7 @@ class Record:
     verification: Verification | None = None
     is_paused: bool = False  # it was restored, and the original mesh may still use the destination
     folder_problem: str = ""  # why the schedule's node did not find its folder when it last looked
+    node_folder: str = ""  # the state or data directory in which it found the folder; see `own_folders`
 
 
 def encode(record: Record) -> bytes:

@@ -11,6 +11,7 @@ from pathlib import Path
 import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
+from daemon.backup.own_folders import node_folder_around
 from daemon.backup.schedule import process
 from daemon.backup.schedule.messages import RECORD, Progress
 from daemon.backup.schedule.problems import Writer, find_problem, problem, verification_summary
@@ -79,7 +80,8 @@ class Runner:
         """Return the progress of this node's run, and check the schedule's folder if it is on this node."""
         if (schedule := self._own_folder_schedule()) is None:
             return self.progress
-        return replace(self.progress, folder_problem=await self._check_folder(schedule, FOLDER_S))
+        why, _ = await self._check_folder(schedule, FOLDER_S)
+        return replace(self.progress, folder_problem=why)
 
     def _own_folder_schedule(self) -> Schedule | None:
         record = self._record()
@@ -87,12 +89,15 @@ class Runner:
             return None
         return record.schedule
 
-    async def _check_folder(self, schedule: Schedule, limit_s: float) -> str:
+    async def _check_folder(self, schedule: Schedule, limit_s: float) -> tuple[str, str]:
+        """Return the record's `folder_problem` and `node_folder`."""
+
+        def check() -> tuple[str, str]:
+            return _folder_problem(schedule), node_folder_around(Path(schedule.location), self._core.home.root)
+
         with trio.move_on_after(limit_s):
-            return await trio.to_thread.run_sync(
-                _folder_problem, schedule, abandon_on_cancel=True, limiter=self._folder_thread
-            )
-        return "its disk does not answer"
+            return await trio.to_thread.run_sync(check, abandon_on_cancel=True, limiter=self._folder_thread)
+        return "its disk does not answer", ""
 
     async def _watch_folder(self) -> None:
         """Record when this node's folder goes or returns, so that the `status` of every node knows."""
@@ -102,16 +107,17 @@ class Runner:
                 if (schedule := self._own_folder_schedule()) is None:
                     await self._wait_for_change(seen)
                     continue
-                await self._record_folder(schedule, await self._check_folder(schedule, FOLDER_PATIENT_S))
+                await self._record_folder(schedule, *await self._check_folder(schedule, FOLDER_PATIENT_S))
             except FreecloudError as error:
                 self._trouble = str(error)
             await trio.sleep(FOLDER_EVERY_S)
 
-    async def _record_folder(self, schedule: Schedule, why: str) -> None:
+    async def _record_folder(self, schedule: Schedule, why: str, node_folder: str) -> None:
         def changed(found: Record | None) -> Record | None:
-            if found is None or found.schedule != schedule or found.folder_problem == why:
+            if found is None or found.schedule != schedule:
                 return None
-            return replace(found, folder_problem=why)
+            checked = replace(found, folder_problem=why, node_folder=node_folder)
+            return None if checked == found else checked
 
         if changed(self._record()) is not None:
             await change_record(self._core, changed)

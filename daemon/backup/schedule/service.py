@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.records import Member
+from daemon.backup.coverage import Coverage
 from daemon.backup.schedule.messages import (
     CHECK,
     GET_PROGRESS,
@@ -33,10 +34,11 @@ class BackupScheduler:
     def __init__(self, core: NodeCore, jobs: Jobs, server: RpcServer) -> None:
         self._core = core
         self._jobs = jobs
+        self.coverage = Coverage(core)
         self._runner: Runner | None = None
         self._listing = trio.Lock()
         server.register(CHECK, self._check)
-        server.register(LIST_ARCHIVES, lambda caller, request: self.archives())
+        server.register(LIST_ARCHIVES, lambda caller, request: self.archives(request))
         server.register(GET_PROGRESS, lambda caller, request: self.progress())
         server.register(IS_RESTORING, self._is_restoring)
 
@@ -69,10 +71,11 @@ class BackupScheduler:
 
         return removal_notices(self._core, member)
 
-    async def archives(self) -> Archives:
+    async def archives(self, request: Archives) -> Archives:
         from daemon.backup.schedule.process import list_archives
 
-        return Archives(json.dumps(await list_archives(self._core, self._listing)))
+        retention = json.loads(request.retention or "{}")
+        return Archives(json.dumps(await list_archives(self._core, self._listing, retention)))
 
     async def progress(self) -> Progress:
         return await self._runner.report() if self._runner else Progress()

@@ -101,6 +101,22 @@ def begun(schedule: Schedule, old: Record | None) -> Record:
     return Record(schedule, due_ms, success=old.success, verification=old.verification if is_same_repository else None)
 
 
+def retimed(record: Record, schedule: Schedule, now_ms: int) -> Record:
+    """Give a record other times or another retention. It keeps its results, and a run that is due or in progress."""
+    old = record.schedule
+    if (schedule.every_s, schedule.cron, schedule.timezone) == (old.every_s, old.cron, old.timezone):
+        return replace(record, schedule=schedule)
+    last = record.run or record.success
+    schedule = replace(schedule, set_ms=min(last.started_ms, now_ms) if last else now_ms)
+    if schedule.cron:
+        due_ms = slot_after(schedule, now_ms)
+    else:  # an interval counts from the last backup
+        due_ms = max(slot_after(schedule, schedule.set_ms), now_ms) if last else now_ms
+    if record.failures or record.due_ms <= now_ms:
+        due_ms = min(due_ms, record.due_ms)
+    return replace(record, schedule=schedule, due_ms=due_ms)
+
+
 def should_verify(record: Record, now_ms: int) -> bool:
     """Return whether a run must verify, because the last verification failed or the next run would be too late."""
     if (last := record.verification) is None or last.at_ms > now_ms:

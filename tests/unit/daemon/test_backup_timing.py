@@ -79,6 +79,31 @@ def test_an_interval_starts_at_once_and_does_not_drift():
     assert mesh.starts == mesh.successes == [("a", 0), ("a", DAY_MS), ("a", 2 * DAY_MS)]
 
 
+@pytest.mark.parametrize(
+    ("changes", "hours"),
+    [
+        ({"keep": 1}, [0, 24]),
+        ({"every_s": 12 * 3600}, [0, 12, 24]),
+        ({"every_s": 9 * 3600}, [0, 10, 18]),
+        ({"every_s": 48 * 3600}, [0]),
+        ({"every_s": 0, "cron": "0 20 * * *"}, [0, 20]),
+    ],
+)
+def test_a_changed_interval_counts_from_the_last_backup(changes, hours):
+    mesh = Mesh()
+    mesh.run(10 * HOUR_MS)
+    mesh.record = timing.retimed(mesh.record, replace(DAILY, **changes), mesh.now)
+    mesh.run(15 * HOUR_MS)
+    assert [at // HOUR_MS for _, at in mesh.successes] == hours
+
+
+def test_a_change_keeps_the_run_in_progress_and_the_next_retry():
+    yearly = replace(DAILY, every_s=0, cron="0 0 1 1 *")
+    for record in (Record(DAILY, START_MS, run=Run("a", START_MS)), Record(DAILY, START_MS + HOUR_MS, failures=9)):
+        changed = timing.retimed(record, yearly, START_MS + MINUTE_MS)
+        assert (changed.schedule.cron, replace(changed, schedule=DAILY)) == (yearly.cron, record)
+
+
 def test_cron_waits_for_its_slots():
     mesh = Mesh(replace(DAILY, every_s=0, cron="0 1,3 * * *"))
     mesh.run(4 * HOUR_MS)

@@ -140,20 +140,26 @@ export function BackUpDialog({ schedule, onStarted, onClose }: BackUpDialogProps
 }
 
 function Deletions({ stored }: { stored: StoredArchives }) {
-  const { archives, expiring } = stored;
+  const { expiring } = stored;
   const kept = `The schedule keeps ${describeRetention(stored)}, and this one counts.`;
   const oldest = `the oldest ${expiring === 1 ? "archive" : plural(expiring, "archive")}`;
   if (expiring === 0) return <p>{kept} There is still room, so nothing is deleted.</p>;
-  const shown = archives.filter((archive) => archive.expires_next).slice(0, DELETIONS_SHOWN);
   return (
     <Alert tone="warning" title={`This deletes ${hasPeriods(stored) ? plural(expiring, "older backup") : oldest}`}>
       <p>{kept} Once it has succeeded, you can no longer go back to:</p>
-      <ul className="font-medium">
-        {shown.map(({ name, created_at }) => (
-          <li key={name}>{created_at ? <ExactTime at={created_at} /> : name}</li>
-        ))}
-        {expiring > shown.length && <li>{plural(expiring - shown.length, "older archive")}</li>}
-      </ul>
+      <ExpiringList stored={stored} limit={DELETIONS_SHOWN} />
     </Alert>
+  );
+}
+
+export function ExpiringList({ stored: { archives, expiring }, limit }: { stored: StoredArchives; limit: number }) {
+  const shown = archives.filter((archive) => archive.expires_next).slice(0, limit);
+  return (
+    <ul className="font-medium">
+      {shown.map(({ name, created_at }) => (
+        <li key={name}>{created_at ? <ExactTime at={created_at} /> : name}</li>
+      ))}
+      {expiring > shown.length && <li>{plural(expiring - shown.length, "older archive")}</li>}
+    </ul>
   );
 }

@@ -1,4 +1,4 @@
-import { DatabaseBackup, Play } from "lucide-react";
+import { DatabaseBackup, Pencil, Play } from "lucide-react";
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import { toast } from "sonner";
 
@@ -18,6 +18,7 @@ import { formatBytes, formatDuration, plural } from "@/lib/format";
 import { ArchivesCard, BackUpDialog, useArchives } from "@/screens/operations/Archives";
 import { describeRetention, describeTiming, isActive, outcomeOf, stateOf } from "@/screens/operations/backups";
 import { ExactTime } from "@/screens/operations/ExactTime";
+import { ScheduleDialog } from "@/screens/operations/ScheduleDialog";
 import type { BackupSchedule } from "@sdk/schema";
 
 const REFRESH_MS = 1000;
@@ -68,6 +69,7 @@ function NoSchedule() {
 function ScheduleCard({ schedule, reload, isMissing }: ScheduleProps & { isMissing: boolean }) {
   const [isAsking, setAsking] = useState(false);
   const [isResuming, setResuming] = useState(false);
+  const [isChanging, setChanging] = useState(false);
   const watch = useOutcomeToast(schedule);
   const [label, tone] = stateOf(schedule, isMissing);
   const onStarted = (started: BackupSchedule) => {
@@ -87,6 +89,9 @@ function ScheduleCard({ schedule, reload, isMissing }: ScheduleProps & { isMissi
         <Badge tone={tone} dot>
           {label}
         </Badge>
+        <ActionButton scope="admin" size="sm" variant="outline" onClick={() => setChanging(true)}>
+          <Pencil /> Change schedule
+        </ActionButton>
         <ActionButton
           scope="admin"
           size="sm"
@@ -114,7 +119,7 @@ function ScheduleCard({ schedule, reload, isMissing }: ScheduleProps & { isMissi
         />
       </CardContent>
       <p className="border-t px-4 py-3 text-[13px] text-muted-foreground">
-        <Sentence text="To change the destination, the passphrase or the timing, run `freecloud backup schedule set` on a node's machine." />
+        <Sentence text="To change the destination or the passphrase, run `freecloud backup schedule set` on a node's machine." />
       </p>
       {isResuming && (
         <ActionDialog
@@ -129,6 +134,7 @@ function ScheduleCard({ schedule, reload, isMissing }: ScheduleProps & { isMissi
           onClose={() => setResuming(false)}
         />
       )}
+      {isChanging && <ScheduleDialog schedule={schedule} onChanged={reload} onClose={() => setChanging(false)} />}
       {isAsking && <BackUpDialog schedule={schedule} onStarted={onStarted} onClose={() => setAsking(false)} />}
     </Card>
   );

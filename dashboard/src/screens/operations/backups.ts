@@ -11,6 +11,12 @@ const UNITS: [name: string, seconds: number][] = [
   ["minute", 60],
 ];
 
+/** Return the time, such as "03:00", of a cron expression that is simply daily. */
+export function dailyTime(cron: string | null): string | undefined {
+  const [, minute, hour] = /^(\d\d?) (\d\d?) \* \* \*$/.exec(cron ?? "") ?? [];
+  return minute && hour && `${hour.padStart(2, "0")}:${minute.padStart(2, "0")}`;
+}
+
 /** Return undefined for a cron expression that is not simply daily. */
 export function describeTiming({
   every_s,
@@ -18,8 +24,8 @@ export function describeTiming({
   timezone,
 }: Pick<BackupSchedule, "every_s" | "cron" | "timezone">): string | undefined {
   if (every_s === null) {
-    const [, minute, hour] = /^(\d\d?) (\d\d?) \* \* \*$/.exec(cron ?? "") ?? [];
-    return minute && hour && `Daily at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")} ${timezone}`;
+    const time = dailyTime(cron);
+    return time && `Daily at ${time} ${timezone}`;
   }
   const [unit, seconds] = UNITS.find(([, length]) => every_s % length === 0) ?? ["second", 1];
   return `Every ${every_s === seconds ? unit : plural(every_s / seconds, unit)}`;

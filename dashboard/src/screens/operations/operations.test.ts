@@ -3,6 +3,8 @@ import { afterEach, expect, it, vi } from "vitest";
 import { describeTiming } from "@/screens/operations/backups";
 import { addCommand, checkHeader, type Draft, newDraft, requestOf } from "@/screens/operations/destinations";
 import { momentsOf, toField, toIso } from "@/screens/operations/moments";
+import { changeCommand, changeOf, draftOf, type ScheduleDraft } from "@/screens/operations/scheduleDraft";
+import type { BackupSchedule } from "@sdk/schema";
 
 afterEach(() => vi.unstubAllEnvs());
 
@@ -49,4 +51,26 @@ it("keeps secrets out of the command, also those in the wrong field", () => {
   );
   expect(requestOf(draft)).toMatchObject({ sample_rate: 0, interval_s: undefined });
   expect(draft.headers.map((_, index) => Boolean(checkHeader(draft, index)))).toEqual([false, true, false]);
+});
+
+const HOURLY = { every_s: 3600, cron: null, timezone: "UTC" };
+const NIGHTLY = { every_s: null, cron: "5 3 * * *", timezone: "Asia/Tokyo" };
+
+it.each<[object, Partial<ScheduleDraft>, string | undefined]>([
+  [HOURLY, {}, ""],
+  [NIGHTLY, {}, ""],
+  [{ ...NIGHTLY, cron: "0 3 * * 1" }, {}, ""],
+  [HOURLY, { every: "12", keep_weekly: "0" }, " --every 12h --keep-weekly 0"],
+  [HOURLY, { kind: "daily" }, " --cron '0 3 * * *' --timezone Europe/Berlin"],
+  [NIGHTLY, { time: "00:09" }, " --cron '9 0 * * *'"],
+  [NIGHTLY, { kind: "interval" }, " --every 1d"],
+  [HOURLY, { keep: "0" }, undefined],
+  [HOURLY, { keep_daily: "" }, undefined],
+  [HOURLY, { every: "1.5" }, undefined],
+  [NIGHTLY, { time: "" }, undefined],
+])("sends only what changes in the schedule %j after %j", (times, edits, flags) => {
+  const schedule = { keep: 7, keep_daily: 0, keep_weekly: 4, keep_monthly: 0, ...times } as BackupSchedule;
+  const draft = { ...draftOf(schedule, "Europe/Berlin"), ...edits };
+  const change = changeOf(draft, schedule);
+  expect(change && changeCommand(draft, change).replace("freecloud backup schedule change", "")).toBe(flags);
 });

@@ -1,7 +1,5 @@
 import { useState } from "react";
 
-import { api, call } from "@/api/client";
-import { useQuery } from "@/api/hooks";
 import { MetricChart } from "@/charts/MetricChart";
 import { type Range, RangePicker } from "@/charts/RangePicker";
 import { Page } from "@/components/Page";
@@ -14,13 +12,12 @@ import { AppReleases, RecentEvents } from "@/screens/overview/Activity";
 import { Alerts } from "@/screens/overview/Alerts";
 import { FirstSteps } from "@/screens/overview/FirstSteps";
 import { ProblemList } from "@/screens/overview/ProblemList";
-import { backupProblems, findProblems, type Problem, ungroupedAlerts } from "@/screens/overview/problems";
+import { findProblems, type Problem, ungroupedAlerts } from "@/screens/overview/problems";
 import { Tiles } from "@/screens/overview/Tiles";
 import type { AppSummary, Node, Status } from "@sdk/schema";
 
 /** With more nodes than this, the charts show the mesh's totals and not a line for each node. */
 const NODE_LINES_MAX = 6;
-const COVERAGE_REFRESH_MS = 30_000;
 
 interface Mesh {
   status: Status;
@@ -65,16 +62,13 @@ function useMesh() {
   const status = useLive("status");
   const nodes = useLive("nodes");
   const apps = useLive("apps");
-  const coverage = useQuery("backup-coverage", (signal) => call(api.GET("/v1/backup/coverage", { signal })), {
-    refreshMs: COVERAGE_REFRESH_MS,
-  });
   const data: Mesh | undefined = status.data &&
     nodes.data &&
     apps.data && {
       status: status.data,
       nodes: nodes.data.nodes,
       apps: apps.data.apps,
-      problems: [...findProblems(status.data, nodes.data.nodes, apps.data.apps), ...backupProblems(coverage)],
+      problems: findProblems(status.data, nodes.data.nodes, apps.data.apps),
     };
   return { data, error: status.error ?? nodes.error ?? apps.error };
 }

@@ -1,9 +1,9 @@
 import { expect, it } from "vitest";
 
 import { appState } from "@/lib/appState";
-import { alertLink, backupProblems, findProblems } from "@/screens/overview/problems";
+import { alertLink, findProblems } from "@/screens/overview/problems";
 import { appsSummary } from "@/screens/overview/summaries";
-import type { AppSummary, BackupCoverage, Node, Status } from "@sdk/schema";
+import type { AppSummary, Node, Status } from "@sdk/schema";
 
 const app = (name: string, more: Partial<AppSummary>) => ({ name, state: "stable", reason: "", ...more }) as AppSummary;
 
@@ -50,15 +50,12 @@ it("leaves out a warning that an outage stands for", () => {
   expect(findProblems(status, [], []).map(({ text }) => text)).toEqual(["n2 is draining"]);
 });
 
-it("warns of data without a backup, but not of an empty mesh", () => {
-  const texts = (more: Partial<BackupCoverage>) => {
-    const data: BackupCoverage = { data: ["tables", "postgres"], scheduled: false, last_success_at: null, ...more };
-    return backupProblems({ data, error: undefined }).map(({ text }) => text);
-  };
-  expect(texts({})).toEqual(["this mesh has SQL tables and PostgreSQL databases, but no backup is scheduled"]);
-  expect(texts({ scheduled: true })[0]).toContain("its first backup has not been made yet");
-  expect(texts({ scheduled: true, last_success_at: "2027-01-01T00:00:00Z" })).toEqual([]);
-  expect(texts({ data: [] })).toEqual([]);
+it.each([
+  [false, "Set up backups"],
+  [true, "View backups"],
+])("links data without a backup to the backups", (scheduled, label) => {
+  const status = { warnings: [] as string[], missing_backup: { summary: "no backup", hint: "", scheduled } } as Status;
+  expect(findProblems(status, [], [])).toMatchObject([{ text: "no backup", link: { href: "/operations", label } }]);
 });
 
 it.each([

@@ -1,5 +1,4 @@
-import type { Loaded } from "@/api/hooks";
-import type { Alert, AppSummary, BackupCoverage, Node, Outage, Status } from "@sdk/schema";
+import type { Alert, AppSummary, Node, Outage, Status } from "@sdk/schema";
 
 export interface Problem {
   text: string;
@@ -15,7 +14,6 @@ const SHOWN_ELSEWHERE = /^(no quorum: (this node reaches|enough voters)|only one
 const SEE_WHY = /; see `freecloud (nodes|apps) why [\w-]+`$/;
 
 const BACKUPS = { href: "/operations", label: "View backups" };
-const DATA = { tables: "SQL tables", objects: "files", volumes: "volumes", postgres: "PostgreSQL databases" };
 
 /**
  * List what needs attention, the most severe first: the node's warnings, and the states that it does not warn of.
@@ -32,26 +30,20 @@ export function findProblems(status: Status, nodes: Node[], apps: AppSummary[]):
   for (const node of nodes.filter((each) => each.state === "suspect" && !each.part_time)) {
     problems.push({ text: `${node.name} is not responding`, isSevere: false, link: nodeLink(node.name) });
   }
+  if (status.missing_backup) {
+    const { summary, scheduled } = status.missing_backup;
+    problems.push({
+      text: summary,
+      isSevere: false,
+      link: scheduled ? BACKUPS : { ...BACKUPS, label: "Set up backups" },
+    });
+  }
   return problems.sort((a, b) => Number(b.isSevere) - Number(a.isSevere));
 }
 
 /** Return the alerts that no outage stands for. */
 export function ungroupedAlerts(alerts: Alert[], outages: Outage[]): Alert[] {
   return alerts.filter(({ id }) => !outages.some((outage) => outage.alerts.includes(id)));
-}
-
-/** Warn of data that no backup holds. The status does not, because a mesh without backups is healthy. */
-export function backupProblems({ data: coverage, error }: Omit<Loaded<BackupCoverage>, "reload">): Problem[] {
-  // The connection's banner reports a node that does not respond.
-  if (!coverage && error && error.problem.status >= 500) {
-    return [{ text: `cannot check for backups: ${error.message}`, isSevere: false, link: BACKUPS }];
-  }
-  if (!coverage?.data.length || coverage.last_success_at) return [];
-  const kinds = new Intl.ListFormat("en-GB").format(coverage.data.map((kind) => DATA[kind]));
-  const [lack, link] = coverage.scheduled
-    ? ["its first backup has not been made yet", BACKUPS]
-    : ["no backup is scheduled", { ...BACKUPS, label: "Set up backups" }];
-  return [{ text: `this mesh has ${kinds}, but ${lack}`, isSevere: false, link }];
 }
 
 function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {

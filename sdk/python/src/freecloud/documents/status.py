@@ -205,6 +205,14 @@ class Outage(TypedDict):
     warnings: list[str]  # The entries of the status's `warnings` that it stands for
 
 
+class MissingBackup(TypedDict):
+    """Data that no backup holds. The mesh is healthy all the same, so this is not among the status's `warnings`."""
+
+    summary: str  # The kinds of data, and what is missing
+    hint: str  # What to do
+    scheduled: bool  # Whether a schedule exists, which has not succeeded yet
+
+
 class Status(TypedDict):
     """The status of the mesh as seen from the responding node."""
 
@@ -229,6 +237,7 @@ class Status(TypedDict):
     limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code
     limits_reached: dict[str, int]  # Delays and closures by limits that reject nothing, by limit name
     warnings: list[str]  # Problems that need attention, one sentence each
+    missing_backup: NotRequired[MissingBackup]  # Absent if the mesh has a backup, or no data
     suggestions: NotRequired[list[str]]  # Advice that needs no action, one sentence each; absent if there is none
     alerts: NotRequired[list[Alert]]  # The open alerts; absent on an untrusted node
     alerted_warnings: NotRequired[list[str]]  # The entries of `warnings` that an open alert repeats

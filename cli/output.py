@@ -214,9 +214,9 @@ def asleep(counts: Mapping[str, object]) -> str:
     return f", {counts['asleep']} asleep" if counts["asleep"] else ""
 
 
-def count(number: int, noun: str) -> str:
-    """Format a number with a regular noun: "1 file", "2 files"."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
+def count(number: int, noun: str, plural: str = "") -> str:
+    """Format a number with a noun: "1 file", "2 files". An irregular noun needs its plural."""
+    return f"{number} {noun if number == 1 else plural or noun + 's'}"
 
 
 def fail(error: FreecloudError) -> int:

@@ -5,18 +5,21 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from cli import output
+from cli import confirmation, output
 from cli.options import about, client_of, duration_ms, size_bytes, verb
+from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import BucketExpiry
-    from daemon.documents.files import Bucket, BucketChanged, Buckets, Expiry, FilesStatus, Rekeying
+    from daemon.documents.files import Bucket, BucketChanged, Buckets, Expiry, FilesStatus, OldCopies, Rekeying
 
 NO_QUOTA = "none"
+REMOVAL_S = 600.0
 EXPIRE_EXAMPLE = "freecloud storage expire backups --after 30d"
 COPIES_EXAMPLE = "freecloud storage min-copies films 1"
+OLD_COPIES_EXAMPLE = "freecloud storage old-copies cache off"
 VERSIONING_EXAMPLE = "freecloud storage versioning backups on"
 
 
@@ -31,6 +34,9 @@ def configure(place: Any) -> None:
     keep = verb(place, "versioning", "turn object versioning on or off", set_versioning, VERSIONING_EXAMPLE)
     about(keep, "bucket", "bucket", metavar="BUCKET", help="bucket name")
     keep.add_argument("versioning", choices=["on", "off"], help="turning it off keeps existing old versions")
+    old = verb(place, "old-copies", "keep deleted and replaced files, or not", set_old_copies, OLD_COPIES_EXAMPLE)
+    about(old, "bucket", "bucket", metavar="BUCKET", help="bucket name")
+    old.add_argument("state", choices=["on", "off"], help="turning it off keeps the existing old copies for their time")
     copies = verb(place, "min-copies", "allow or forbid one copy when room is short", set_min_copies, COPIES_EXAMPLE)
     about(copies, "bucket", "bucket", metavar="BUCKET", help="bucket name, or a system bucket such as _volumes")
     copies.add_argument("copies", choices=["1", "2"], help="1 accepts files that have no room for a second copy")
@@ -51,7 +57,11 @@ def configure(place: Any) -> None:
     )
     expire.add_argument("--off", action="store_true", help="remove the rule for this prefix")
     expire.add_argument("--resume", action="store_true", help="resume the rules that a restore has paused")
+    confirmation.add_terminal_flags(expire)
     remove = verb(place, "rb", "remove an empty bucket", remove_bucket, "freecloud storage rb backups")
+    remove.add_argument(
+        "--old-versions", action="store_const", const="true", help="permanently delete its old versions"
+    )
     about(remove, "bucket", "bucket", metavar="BUCKET", help="bucket name")
     anew = verb(place, "rekey", "re-encrypt objects after a node was removed", rekey, "freecloud storage rekey")
     about(anew, "bucket", "bucket", nargs="?", metavar="BUCKET", help="bucket to re-encrypt (default: all)")
@@ -98,6 +108,34 @@ def set_versioning(options: argparse.Namespace) -> int:
     return _tell(options, answer, f"now has versioning {options.versioning}")
 
 
+def set_old_copies(options: argparse.Namespace) -> int:
+    wanted = {"keeps_old_copies": options.state == "on"}
+    answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body=wanted)
+    if options.state == "on":
+        return _tell(options, answer, "now keeps deleted and replaced files for 7 days")
+    purge = f"freecloud storage purge-old --bucket {options.bucket} /"
+    return _tell(options, answer, f"now keeps no new old copies; to delete those that it has, run `{purge}`")
+
+
+def old_copies_text(name: str, kept: OldCopies) -> str:
+    text = f"{name} has {output.count(kept['count'], 'old copy', 'old copies')} ({format_size(kept['size_bytes'])})"
+    if not kept["enabled"]:
+        text += ", and keeps no new ones"
+    if kept["dropped_early_at"]:
+        text += f"; some were deleted early for lack of room, last at {kept['dropped_early_at']}"
+    return text
+
+
+def fate_of_deleted(client: Client, name: str) -> str:
+    """Describe what a bucket does with deleted files, for a question."""
+    bucket = find(client, name)
+    if bucket is not None and bucket["versioning"] == "on":
+        return "which keeps their versions"
+    if bucket is not None and "old_copies" in bucket and bucket["old_copies"]["enabled"]:
+        return "which keeps them for 7 days"
+    return "permanently"
+
+
 def set_min_copies(options: argparse.Namespace) -> int:
     wanted = {"min_copies": int(options.copies)}
     answer: BucketChanged = client_of(options).call("PATCH", path_of(options.bucket), body=wanted)
@@ -121,7 +159,10 @@ def show_or_set_expiry(options: argparse.Namespace) -> int:
     if bucket is None:
         raise MissingError(f"no bucket {options.bucket!r}", hint="see `freecloud storage buckets`")
     if options.resume:
+        _confirm_due(options, client, bucket, _paused_rules(bucket))
         _resume(client, bucket)
+    if rule is not None:
+        _confirm_due(options, client, bucket, [rule])
     rules = bucket["expiry"]
     if rule is not None or options.off:
         _set_rule(
@@ -142,12 +183,26 @@ def show_or_set_expiry(options: argparse.Namespace) -> int:
     return 0
 
 
+def _paused_rules(bucket: Bucket) -> list[Expiry]:
+    return [rule for rule in bucket["expiry"] if rule.get("paused")]
+
+
+def _confirm_due(options: argparse.Namespace, client: Client, bucket: Bucket, rules: list[Expiry]) -> None:
+    """Ask before rules take effect that would delete something at once."""
+    if rules and confirmation.is_due(options):
+        from cli.storage.due import confirm_due
+
+        confirm_due(client, bucket, rules)
+
+
 def _resume_all(options: argparse.Namespace, client: Client) -> int:
     if options.json or not options.resume:
         raise UsageError(
             "--json needs a bucket" if options.resume else "name a bucket", hint="see `freecloud storage buckets`"
         )
     found: Buckets = client.get("/v1/buckets")
+    for bucket in found["buckets"]:
+        _confirm_due(options, client, bucket, _paused_rules(bucket))
     resumed = [bucket["name"] for bucket in found["buckets"] if _resume(client, bucket)]
     output.note(f"resumed the expiry rules of {', '.join(resumed)}" if resumed else "no expiry rule is paused")
     note_unavailable(found)
@@ -217,7 +272,9 @@ def _quota_of(options: argparse.Namespace) -> int:
 
 
 def remove_bucket(options: argparse.Namespace) -> int:
-    answer: BucketChanged = client_of(options).delete(path_of(options.bucket))
+    answer: BucketChanged = client_of(options).call(
+        "DELETE", path_of(options.bucket), query={"old_versions": options.old_versions}, timeout=REMOVAL_S
+    )
     return _tell(options, answer, "was removed")
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from cli import confirmation, output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
 from cli.storage import buckets, cdn, keys, links, public, remotes
-from cli.storage.paths import BUCKET, listed, tell
+from cli.storage.paths import BUCKET, MANY, listed, tell
 from daemon.base.sizes import format_size
 from daemon.client import Client, segment
 from daemon.files.object_paths import path_of
@@ -34,13 +34,12 @@ if TYPE_CHECKING:
 NO_BUCKETS = "no buckets yet; create one with `freecloud storage mb` or `freecloud storage upload`"
 ROOM_TEXTS = {"second": "takes no third copies", "required": "takes only required copies", "none": "takes no copies"}
 KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{} (versioning off)"}
-DELETE_HELP = (
-    "delete the objects that DIR lacks, permanently unless the bucket has versioning; "
-    "with --down, permanently delete the local files that the bucket lacks"
-)
+DELETE_HELP = "delete the objects that DIR lacks; with --down, permanently delete the local files that the bucket lacks"
 EXCLUDE_HELP = "leave alone what matches this .gitignore pattern, such as '*.tmp' or cache/ (repeatable)"
 STALE_HELP = "without a quorum, read this node's copy, which may be out of date"
-RESTORE_EXAMPLE = "freecloud storage restore notes.txt --version 00000000002a"
+RESTORE_EXAMPLE = "freecloud storage restore photos"
+PURGE_EXAMPLE = "freecloud storage purge-old secrets.txt"
+SINCE_HELP = "undo the deletions and replacements of this period, such as 2h, and no earlier ones"
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -79,14 +78,15 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     remove.add_argument("-r", "--recursive", action="store_true", help="remove folders and their contents")
     which = remove.add_mutually_exclusive_group()
     which.add_argument("--version", metavar="ID", help="permanently remove only this version")
-    which.add_argument("--all-versions", action="store_true", help="permanently remove every version")
-    old = _in_bucket(place, "versions", "list object versions", show_versions, "freecloud storage versions notes.txt")
+    which.add_argument("--all-versions", action="store_true", help="permanently remove every version and old copy")
+    confirmation.add_terminal_flags(remove)
+    old = _in_bucket(
+        place, "versions", "list versions and old copies", show_versions, "freecloud storage versions notes.txt"
+    )
     about(old, "prefix", "object", nargs="?", default="", metavar="PREFIX", help="list only keys with this prefix")
     for read in (get, show, cat, old):
         read.add_argument("--stale", action="store_const", const="true", help=STALE_HELP)
-    back = _in_bucket(place, "restore", "restore an old version of an object", restore, RESTORE_EXAMPLE)
-    about(back, "key", "object", metavar="KEY", help="key of the object")
-    back.add_argument("--version", required=True, metavar="VERSION", help="version ID from `storage versions`")
+    _configure_restore(place)
     open_ = _in_bucket(place, "uploads", "list or abort incomplete S3 uploads", uploads, "freecloud storage uploads")
     which = open_.add_mutually_exclusive_group()
     which.add_argument("--abort", metavar="ID", help="abort this upload and delete its parts")
@@ -109,6 +109,17 @@ def _configure_download(place: Any) -> argparse.ArgumentParser:
     get.add_argument("-y", "--yes", action="store_true", help="replace newer local files without asking")
     get.set_defaults(confirm=False)
     return get
+
+
+def _configure_restore(place: Any) -> None:
+    back = _in_bucket(place, "restore", "bring back a file, a folder or a bucket", restore, RESTORE_EXAMPLE)
+    about(back, "key", "object", metavar="KEY", help="file or folder to restore, or / for the whole bucket")
+    back.add_argument("--version", metavar="VERSION", help="ID from `storage versions` (default: the previous one)")
+    back.add_argument("--since", metavar="TIME", help=SINCE_HELP)
+    back.add_argument("--dry-run", action="store_true", help="count the files without restoring them")
+    final = _in_bucket(place, "purge-old", "permanently delete old copies", purge, PURGE_EXAMPLE)
+    about(final, "key", "object", metavar="KEY", help="file or folder, or / for the whole bucket")
+    confirmation.add_terminal_flags(final)
 
 
 def _in_bucket(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -166,6 +177,12 @@ def restore(options: argparse.Namespace) -> int:
     from cli.storage.versions import restore
 
     return restore(options)
+
+
+def purge(options: argparse.Namespace) -> int:
+    from cli.storage.versions import purge
+
+    return purge(options)
 
 
 def cat_object(options: argparse.Namespace) -> int:
@@ -252,10 +269,23 @@ def list_buckets(options: argparse.Namespace) -> int:
             name, taken = bucket["name"], format_size(bucket["incomplete_upload_bytes"])
             what = f"{name} includes {taken} in {output.count(count, 'incomplete upload')}"
             output.note(f"{what}; see `freecloud storage uploads --bucket {name}`")
+    _note_old_copies(answer)
     if stale := [each["name"] for each in answer["buckets"] if each["group"] in answer["stale_groups"]]:
         output.warn(f"no quorum; the figures for these buckets may be out of date: {', '.join(stale)}")
     buckets.note_unavailable(answer)
     return 0
+
+
+def _note_old_copies(answer: Buckets) -> None:
+    """Describe the old copies. A node of 0.3.0 has none."""
+    for bucket in answer["buckets"]:
+        kept = bucket.get("old_copies")
+        if kept and (kept["count"] or not kept["enabled"]):
+            output.note(buckets.old_copies_text(bucket["name"], kept))
+    for removed in answer.get("removed", ()):
+        name, size = removed["name"], format_size(removed["old_copies"]["size_bytes"])
+        command = f"freecloud storage restore --bucket {name} /"
+        output.note(f"{name} was removed at {removed['removed_at']}, and keeps {size}; to undo that, run `{command}`")
 
 
 def show_status(options: argparse.Namespace) -> int:
@@ -390,6 +420,10 @@ def remove_objects(options: argparse.Namespace) -> int:
     keys = list(options.keys)
     if options.recursive:
         keys = list(dict.fromkeys(each for key in keys for each in _keys_under(client, options, key)))
+    is_final = options.all_versions or options.version is not None
+    if len(keys) >= MANY and confirmation.is_due(options):
+        fate = "permanently" if is_final else buckets.fate_of_deleted(client, options.bucket)
+        confirmation.require(f"Delete {len(keys)} files from bucket {options.bucket}, {fate}?")
     return in_parallel(keys, remove, "removed", tell_removed, names=keys)
 
 

@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 BUCKET = "files"
 """The default bucket. It is created on first use."""
 
+MANY = 10
+"""On a terminal, a command asks before it deletes this many objects."""
+
 
 def make_if_missing(client: Client) -> None:
     """Create the default bucket unless it exists."""

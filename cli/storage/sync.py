@@ -155,9 +155,10 @@ def _without_kept_work(sync: Sync, steps: list[Step]) -> list[Step]:
 
 
 def _confirm(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> None:
-    """List what the sync would destroy and ask about it, if the user has turned that on."""
+    """List what the sync would destroy and ask about it, on a terminal if it is much, or if that is turned on."""
     removals = [step for step in steps if step.action == "remove" and not sync.summary.errors]
-    if not removals or not confirmation.is_wanted(options):
+    is_much = len(removals) >= paths.MANY
+    if not removals or not (confirmation.is_due(options) if is_much else confirmation.is_wanted(options)):
         return
     for step in removals:
         output.note(f"- {step.path if options.down else step.key}", as_is=True)

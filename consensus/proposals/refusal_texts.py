@@ -77,6 +77,9 @@ WORDING = {
     "1 objects are in it, and 1 old versions": "it contains 1 object and 1 old version",
     "1 objects are in it, and {} old versions": "it contains 1 object and {} old versions",
     "{} objects are in it, and 1 old versions": "it contains {} objects and 1 old version",
+    "see `freecloud storage versions --bucket {}`; `freecloud storage rm --all-versions` removes them": (
+        "see `freecloud storage versions --bucket {}`; `freecloud storage rb --old-versions` deletes the old ones"
+    ),
     "{} objects are in it": "it contains {} objects",
     "{} objects are in it, and {} old versions": "it contains {} objects and {} old versions",
     "{} cannot be a bucket's name": "invalid bucket name {}",

@@ -48,6 +48,7 @@ from storage.maintenance.backlog import RepairBacklog
 from storage.maintenance.expiry import Expirer
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
+from storage.maintenance.release import OldCopyRelease
 from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.versions import Versions
 
@@ -82,6 +83,7 @@ class Services(AppComponents):
     replica_audit: ReplicaAudit
     rekey: Rekey
     reclaim: Reclaim
+    old_copy_release: OldCopyRelease
     untrusted_peers: UntrustedPeers
     untrusted_copies: UntrustedCopies
     remotes: RemoteService

@@ -15,6 +15,23 @@ class Expiry(TypedDict):
     paused: NotRequired[bool]  # True if the rule deletes nothing, as after a restore; otherwise absent
 
 
+class OldCopies(TypedDict):
+    """The deleted and replaced files that a bucket keeps for 7 days."""
+
+    enabled: bool  # Whether the bucket keeps new ones
+    count: int  # Number of old copies
+    size_bytes: int  # Their total size, which does not count toward the quota
+    dropped_early_at: str | None  # When one was last deleted early for lack of room (ISO 8601, UTC); null for never
+
+
+class RemovedBucket(TypedDict):
+    """A removed bucket that can be restored from its old copies."""
+
+    name: str  # Bucket name
+    removed_at: str  # Time of the removal (ISO 8601, UTC)
+    old_copies: OldCopies  # What is left of it
+
+
 class Bucket(TypedDict):
     """A container for objects, with its own encryption key."""
 
@@ -33,12 +50,14 @@ class Bucket(TypedDict):
     min_copies: int  # 2, or 1 if an upload may have one copy when there is no room for two
     public: bool  # Whether anyone may read its objects
     website: bool  # Whether it is also served as a website
+    old_copies: OldCopies  # Its deleted and replaced files
 
 
 class Buckets(TypedDict):
     """A list of all buckets."""
 
     buckets: list[Bucket]  # Sorted by name
+    removed: list[RemovedBucket]  # Removed buckets that still have old copies, sorted by name
     stale_groups: list[int]  # Index groups whose leader did not respond; their buckets may be out of date
     unavailable_groups: list[int]  # Index groups that this node has no copy of; their buckets are omitted
 
@@ -68,8 +87,16 @@ class ObjectPage(TypedDict):
     after: str  # Cursor for the next page; empty on the last page
 
 
+class OldCopy(TypedDict):
+    """How a file became an old copy."""
+
+    cause: Literal["replaced", "deleted", "renamed", "expired"]  # What happened to it
+    ended_at: str  # When that happened (ISO 8601, UTC)
+    kept_until: str  # When the copy is deleted, unless room is short before (ISO 8601, UTC)
+
+
 class ObjectVersion(TypedDict):
-    """One version of an object."""
+    """One version or old copy of an object."""
 
     key: str  # Object key
     version: str  # Version id; "null" for a version uploaded while versioning was off
@@ -77,12 +104,13 @@ class ObjectVersion(TypedDict):
     size_bytes: int | None  # Size of the content; null for a delete marker
     etag: str | None  # As for an object: usually the MD5 of the content; null for a delete marker
     modified_at: str  # Time of the upload or removal (ISO 8601, UTC)
+    old_copy: NotRequired[OldCopy]  # Present for an old copy, whose id starts with "old-"
 
 
 class VersionPage(TypedDict):
     """One page of a bucket's object versions."""
 
-    versions: list[ObjectVersion]  # Sorted by key, then newest first
+    versions: list[ObjectVersion]  # Sorted by key, then newest first; a key's old copies follow its versions
     after: str  # Cursor for the next page; empty on the last page
 
 
@@ -120,6 +148,15 @@ class ObjectRestored(TypedDict):
     bucket: str  # Bucket name
     key: str  # Object key
     version: str  # Id of the version that was restored
+
+
+class OldCopiesProgress(TypedDict):
+    """The progress of restoring files, or of purging old copies."""
+
+    bucket: str  # Bucket name
+    files: int  # Files restored or old copies deleted so far; in a dry run, those that would be
+    size_bytes: int  # Their total size
+    done: bool  # True in the last line
 
 
 class RenameProgress(TypedDict):

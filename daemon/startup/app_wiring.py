@@ -675,6 +675,7 @@ class AppServices:
             expirer=self._storage.expirer,
             rekey=self._storage.rekey,
             reclaim=self._storage.reclaim,
+            old_copy_release=self._storage.release,
             untrusted_peers=self._untrusted_peers,
             untrusted_copies=self._storage.untrusted_copies,
             jobs=self._jobs,

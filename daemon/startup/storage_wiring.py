@@ -45,6 +45,7 @@ from storage.maintenance.full_disk import retry_while_full
 from storage.maintenance.rebalance import PartitionMover
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
+from storage.maintenance.release import OldCopyRelease
 from storage.maintenance.repair import RepairWorker
 from storage.maintenance.scrub import Scrub
 from storage.maintenance.shortfall import refused_in
@@ -128,6 +129,11 @@ class StorageServices:
         self._compaction = Compaction(self.chunks, jobs)
         self.reclaim = Reclaim(self.chunks, self.files, self.repair, self._compaction, self._room_bytes)
         self._evictor = self._make_evictor()
+        self.release = self._make_release()
+
+    def _make_release(self) -> OldCopyRelease:
+        parts = self.chunks, self.files, self.copies.room, self.reclaim, self.repair
+        return OldCopyRelease(self._me, *parts, placement=self.places, wall_ms=wall_ms, note=self._note)
 
     def _make_evictor(self) -> Evictor:
         return Evictor(
@@ -261,6 +267,7 @@ class StorageServices:
                     self._checks.run,
                     self._compaction.run,
                     self.reclaim.run,
+                    self.release.run,
                     self._evictor.run,
                 ):
                     nursery.start_soon(retry_while_full, task)

@@ -9,7 +9,16 @@ from dataclasses import replace
 from consensus.fsm.sqlite_state import SqliteState, Value
 from consensus.ledger.ledger_facts import Context
 from mesh.dataclass import dataclass
-from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Content, VersionRecord, decode_record
+from mesh.levels import GATE
+from storage.index.index_entries import (
+    INDEX,
+    BucketRecord,
+    BucketSettings,
+    Content,
+    OldCopies,
+    VersionRecord,
+    decode_record,
+)
 from storage.index.index_rules import SIZE_MAX, size_of, weight_of
 from storage.index.key_usage import KeyCounts, added, counted, pack_counts, unpack_counts
 
@@ -29,6 +38,7 @@ _FIND = f"SELECT {_COLUMNS} FROM buckets WHERE name = ?"  # noqa: S608  # a cons
 _EACH = f"SELECT {_COLUMNS} FROM buckets WHERE name >= ? ORDER BY name"  # noqa: S608  # so is this
 _MAKE = "INSERT INTO buckets (name, record, objects, size_bytes, weight, sealed) VALUES (?, ?, 0, 0, 0, x'')"
 _SET = "UPDATE buckets SET record = ?, settings = ? WHERE number = ?"
+_SET_RECORD = "UPDATE buckets SET record = ? WHERE number = ?"
 _REMOVE = "DELETE FROM buckets WHERE number = ?"
 _COUNT = "UPDATE buckets SET objects = ?, size_bytes = ?, weight = ?, sealed = ?, old_versions = ? WHERE number = ?"
 
@@ -54,6 +64,14 @@ class BucketFacts:
     old_versions: int
     settings: BucketSettings
     min_copies: int  # 1 if an upload may have one copy when there is no room for two; otherwise 2
+    old_copies: OldCopies  # they are in `key_counts`, but in no other counter
+    key_id: str  # identifies its keys; it differs from `bucket_id` if it took over a removed bucket's old copies
+    removed_ms: int  # not 0 if it was removed, and stays only for its old copies
+
+    @property
+    def kept_count(self) -> int:
+        """The number of its objects, old versions and old copies."""
+        return self.objects + self.old_versions + self.old_copies.count
 
 
 class Buckets:
@@ -62,36 +80,46 @@ class Buckets:
     def __init__(self, state: SqliteState) -> None:
         self._state = state
         self._weight: int | None = None  # None: not added up yet
+        self._old_copies_weight = 0  # valid together with `_weight`
+        self._has_new_record: set[str] = set()  # among the changed buckets
         self._changed: dict[str, BucketFacts] = {}  # since the batch began
         self._cache: dict[str, BucketFacts] = {}  # cached rows
         self._known_at = state.generation
         state.before_commit(self._write_changed)
 
-    def find(self, name: str) -> BucketFacts | None:
+    def find(self, name: str, *, or_removed: bool = False) -> BucketFacts | None:
         """Return the bucket of this name, or None."""
         self._drop_stale_cache()
-        if name in self._changed:
-            return self._changed[name]
-        found = self._cache.get(name)
+        found = self._changed.get(name) or self._cache.get(name)
         if found is None and (row := self._state.row(_FIND, (name,))) is not None:
             if len(self._cache) >= CACHED_MAX:
                 self._cache.clear()
             found = self._cache[name] = _facts(row)
-        return found
+        return None if found is not None and found.removed_ms and not or_removed else found
 
     def each(self, first: str = "") -> Generator[BucketFacts]:
-        """Yield the buckets from the name `first` on, as of the start of this batch. Finish before any change."""
+        """Yield the buckets from the name `first` on, removed ones too, with the counters of the start of this batch.
+
+        Finish before any change.
+        """
         with closing(self._state.rows(_EACH, (first,))) as rows:
             yield from map(_facts, rows)
 
     @property
     def weight(self) -> int:
-        """The total size of all records."""
+        """The total size of all records, except old copies."""
         self._drop_stale_cache()
         if self._weight is None:
             assert not self._changed, "the first to change a bucket has asked for the weight before"
-            self._weight = sum(bucket.weight for bucket in self.each())
+            buckets = list(self.each())
+            self._weight = sum(bucket.weight for bucket in buckets)
+            self._old_copies_weight = sum(bucket.old_copies.weight for bucket in buckets)
         return self._weight
+
+    @property
+    def old_copies_weight(self) -> int:
+        self._weight = self.weight  # adds up both
+        return self._old_copies_weight
 
     def make(self, name: str, bucket_id: str, created_ms: int, quota_bytes: int) -> None:
         """Create a bucket, whose number is the one after the highest."""
@@ -99,19 +127,14 @@ class Buckets:
         self._state.run(_MAKE, (name, INDEX.encode(record)))
 
     def remove(self, bucket: BucketFacts) -> None:
-        if bucket.weight:  # of its incomplete uploads
-            self._weight = self.weight - bucket.weight
         self._changed.pop(bucket.name, None)
         self._cache.pop(bucket.name, None)
         self._state.run(_REMOVE, (bucket.number,))
 
     def set(self, bucket: BucketFacts) -> None:
         """Store a bucket's quota and settings."""
-        record = BucketRecord(
-            bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, (), bucket.min_copies
-        )
         settings = b"" if bucket.settings == UNSET else INDEX.encode(bucket.settings)
-        self._state.run(_SET, (INDEX.encode(record), settings, bucket.number))
+        self._state.run(_SET, (_encode_record(bucket), settings, bucket.number))
         self._cache.pop(bucket.name, None)
         if bucket.name in self._changed:
             self._changed[bucket.name] = bucket
@@ -135,7 +158,19 @@ class Buckets:
             bucket.old_versions + (inserted is not None) - (removed is not None) - objects,
             bucket.settings,
             bucket.min_copies,
+            bucket.old_copies,
+            bucket.key_id,
+            bucket.removed_ms,
         )
+
+    def count_old_copies(self, bucket: BucketFacts, totals: OldCopies, generations: Mapping[int, int]) -> BucketFacts:
+        """Set the counters of a bucket's old copies, and return the bucket as it is then."""
+        self._old_copies_weight = self.old_copies_weight + totals.weight - bucket.old_copies.weight
+        self._changed[bucket.name] = replace(
+            bucket, old_copies=totals, key_counts=added(bucket.key_counts, generations)
+        )
+        self._has_new_record.add(bucket.name)
+        return self._changed[bucket.name]
 
     def count_parts(
         self, bucket: BucketFacts, size_bytes: int, weight: int, generations: Mapping[int, int]
@@ -153,6 +188,7 @@ class Buckets:
     def _drop_stale_cache(self) -> None:
         if self._known_at != self._state.generation:
             self._changed.clear()
+            self._has_new_record.clear()
             self._cache.clear()
             self._weight, self._known_at = None, self._state.generation
 
@@ -163,8 +199,18 @@ class Buckets:
             for each in self._changed.values()
         ]
         self._state.run_each(_COUNT, rows)
+        for bucket in self._changed.values():
+            if bucket.name in self._has_new_record:
+                self._state.run(_SET_RECORD, (GATE.lifted(_encode_record, bucket), bucket.number))
         self._cache.update(self._changed)
         self._changed.clear()
+        self._has_new_record.clear()
+
+
+def _encode_record(bucket: BucketFacts) -> bytes:
+    key_id = "" if bucket.key_id == bucket.bucket_id else bucket.key_id
+    named = bucket.name, bucket.bucket_id, bucket.created_ms, bucket.quota_bytes, ()
+    return INDEX.encode(BucketRecord(*named, bucket.min_copies, bucket.old_copies, key_id, bucket.removed_ms))
 
 
 def _facts(row: tuple[Value, ...]) -> BucketFacts:
@@ -186,6 +232,9 @@ def _facts(row: tuple[Value, ...]) -> BucketFacts:
         old_versions,
         decode_record(settings, BucketSettings) if settings else UNSET,
         record.min_copies,
+        record.old_copies,
+        record.key_id or record.bucket_id,
+        record.removed_ms,
     )
 
 

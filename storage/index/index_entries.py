@@ -47,7 +47,10 @@ class Content:
 @FILES.message("files.make-bucket")
 @dataclass(frozen=True, slots=True)
 class MakeBucket:
-    """Create a bucket. Rejected as `conflict` if the name is taken."""
+    """Create a bucket. Rejected as `conflict` if the name is taken.
+
+    It takes over the old copies of a removed bucket of that name, and the keys that encrypt them.
+    """
 
     name: str
     bucket_id: str  # identifies its keys
@@ -63,7 +66,10 @@ class MakeSystemBucket(MakeBucket):
 @FILES.message("files.remove-bucket")
 @dataclass(frozen=True, slots=True)
 class RemoveBucket:
-    """Delete a bucket. Rejected as `conflict` unless it is empty."""
+    """Delete a bucket. Rejected as `conflict` unless it is empty. While it has old copies, it is only hidden.
+
+    The result lists the bucket ids whose keys are no longer needed, separated by spaces.
+    """
 
     name: str
 
@@ -125,6 +131,7 @@ class ChangeBucket:
     expiry: tuple[Expiry, ...] | None = None  # replaces all rules
     expiry_rule: Expiry | None = None  # see `index_expiry.with_rule`
     min_copies: int | None = None
+    keeps_old_copies: bool | None = None
 
 
 @FILES.message("files.expire")
@@ -322,6 +329,51 @@ class HandOverShares:
     new_maker: str
 
 
+@FILES.message("files.start-history", level=31)
+@dataclass(frozen=True, slots=True)
+class StartHistory:
+    """Make an index keep old copies from here on. Earlier entries keep their meaning when they are replayed."""
+
+
+@FILES.message("files.add-mark", level=31)
+@dataclass(frozen=True, slots=True)
+class AddMark:
+    """Name a bucket's present state. The result is the bucket's id and the mark's number."""
+
+    bucket: str
+    nonce: str  # tells it from a mark that got the same number after a recovery
+
+
+@FILES.message("files.restore-objects", level=31)
+@dataclass(frozen=True, slots=True)
+class RestoreObjects:
+    """Make old versions or old copies current, reusing their chunks. A number of None deletes the key's object.
+
+    It stops before the first that is missing or exceeds a limit, and is rejected if that is the first of all. The
+    result is the number of keys that it has dealt with, and the number of those that it has changed.
+    """
+
+    bucket: str
+    bucket_id: str
+    versions: tuple[tuple[str, int | None], ...]  # keys, and numbers
+    replaces: bool  # otherwise a key that has an object is skipped
+    ignores_quota: bool
+
+
+@FILES.message("files.delete-versions", level=31)
+@dataclass(frozen=True, slots=True)
+class DeleteVersions:
+    """Permanently delete those of these old copies and old versions that exist. No current object changes.
+
+    A removed bucket is deleted once it has no old copies. The result is as for `RemoveBucket`.
+    """
+
+    bucket: str
+    bucket_id: str
+    versions: tuple[tuple[str, int], ...]  # keys, and numbers
+    is_early: bool  # they go for lack of room
+
+
 Change = (
     MakeBucket
     | RemoveBucket
@@ -342,6 +394,10 @@ Change = (
     | AddShare
     | EndShare
     | HandOverShares
+    | StartHistory
+    | AddMark
+    | RestoreObjects
+    | DeleteVersions
 )
 
 
@@ -371,13 +427,46 @@ VersionRecord = StoredObject | DeleteMarker
 """The record of a version."""
 
 
+class Cause(Enum):
+    """Why a version became an old copy."""
+
+    REPLACED = "replaced"
+    DELETED = "deleted"
+    RENAMED = "renamed"
+    EXPIRED = "expired"
+
+
+@dataclass(frozen=True, slots=True)
+class OldCopy:
+    """The facts of a version that was discarded, and is kept for a while; see `storage.index.index_old_copies`."""
+
+    began: int  # the number that it had as a version
+    cause: Cause
+    ended_ms: int
+    until_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class OldCopies:
+    """A bucket's setting and counters for old copies."""
+
+    is_on: bool = True
+    count: int = 0
+    size_bytes: int = 0
+    weight: int = 0
+    peak_bytes: int = 0  # the most that the bucket's files took while these copies were made
+    peak_weight: int = 0
+    dropped_early_ms: int = 0  # when one was last dropped for lack of room
+
+
 @dataclass(frozen=True, slots=True)
 class Version:
-    """A current or old version of an object, with its number."""
+    """A current or old version of an object, or an old copy, with its number."""
 
     number: int  # later ones have higher numbers; for its name see `index_rules.version_name`
     is_newest: bool
     record: VersionRecord
+    old_copy: OldCopy | None = None
 
 
 @INDEX.message("files.bucket-settings", version=3)
@@ -411,6 +500,9 @@ class BucketRecord:
     quota_bytes: int
     objects: tuple[StoredObject, ...]  # by key
     min_copies: int = added(31, 2)
+    old_copies: OldCopies = added(31, OldCopies())  # it is frozen
+    key_id: str = added(31, "")  # the id of the removed bucket whose keys it has taken over
+    removed_ms: int = added(31, 0)
 
 
 def decode_record[T](record: object, expected: type[T], codec: Codec = INDEX) -> T:

@@ -33,7 +33,10 @@ IMPORTED = "imported"
 """The result's detail if the version was added."""
 
 
-def apply_import(change: ImportVersion, buckets: Buckets, objects: ObjectTables, weight_max: int) -> Result:
+def apply_import(
+    change: ImportVersion, buckets: Buckets, objects: ObjectTables, weight_max: int, *, unversioned_number: int
+) -> Result:
+    """Add a version. An object of a bucket that never kept versions gets `unversioned_number`."""
     bucket, key, number = buckets.find(change.bucket), change.key, change.version
     if bucket is None or bucket.bucket_id != change.bucket_id:
         return no_bucket(change.bucket)
@@ -48,6 +51,8 @@ def apply_import(change: ImportVersion, buckets: Buckets, objects: ObjectTables,
         return too_many(weight_max)
     if number:
         bucket = _reserve_number(bucket, number, buckets)
+    elif bucket.settings.versioning is Versioning.NEVER:
+        number = unversioned_number
     buckets.count(bucket, None, record, objects=_insert(bucket, record, number, objects))
     return done(IMPORTED)
 

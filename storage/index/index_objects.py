@@ -60,6 +60,7 @@ _FIND_OLD = "SELECT record, version, within FROM versions WHERE bucket = ? AND k
 _FIND_NULL = "SELECT record, version, within FROM versions WHERE bucket = ? AND key = ? AND version % 2 = 0"
 _FIND_LAST = "SELECT record, version, within FROM versions WHERE bucket = ? AND key = ? ORDER BY version DESC LIMIT 1"
 _NEXT = "SELECT record FROM versions WHERE bucket = ? AND key = ? AND version > ? ORDER BY version LIMIT 1"
+_NEXT_NUMBER = "SELECT version FROM versions WHERE bucket = ? AND key = ? AND version > ? ORDER BY version LIMIT 1"
 _NEWER = "SELECT count(*) FROM (SELECT 1 FROM versions WHERE bucket = ? AND key = ? AND version > ? LIMIT ?)"
 _OLDER = "SELECT 1 FROM versions WHERE bucket = ? AND key = ? AND version < ? LIMIT 1"
 _PUT_OLD = "INSERT INTO versions VALUES (?, ?, ?, ?, ?)"
@@ -117,7 +118,7 @@ class ObjectTables:
         """Return the object with this key and its version number, or None."""
         self._drop_stale_cache()
         found = self._cache.get((bucket.number, key))
-        if found is None and (row := self._state.row(_FIND, (bucket.number, _key(key)))) is not None:
+        if found is None and (row := self._state.row(_FIND, (bucket.number, encode_key(key)))) is not None:
             found = _numbered(row)
             self._add_to_cache(bucket, key, found)
         return found
@@ -139,7 +140,7 @@ class ObjectTables:
 
     def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[VersionRecord, int] | None:
         """Return the record and number of a version. The number None selects the null version."""
-        position, now = (bucket.number, _key(key)), self.newest(bucket, key)
+        position, now = (bucket.number, encode_key(key)), self.newest(bucket, key)
         if now is not None and (is_null_version(now[1]) if number is None else now[1] == number):
             return now
         if not bucket.old_versions:
@@ -150,60 +151,68 @@ class ObjectTables:
 
     def newer(self, bucket: BucketFacts, key: str, number: int, *, limit: int) -> tuple[VersionRecord | None, int]:
         """Return the version that follows this one, and the number of later versions, counted up to `limit`."""
-        position = bucket.number, _key(key), number
+        position = bucket.number, encode_key(key), number
         following, counted = self._state.row(_NEXT, position), self._state.row(_NEWER, (*position, limit))
         assert counted is not None and isinstance(counted[0], int), "a count is a number"
         newest = self.newest(bucket, key)
         if newest is None or newest[1] <= number:
-            return None if following is None else _decode_version(following[0]), counted[0]
-        return newest[0] if following is None else _decode_version(following[0]), min(counted[0] + 1, limit)
+            return None if following is None else decode_version(following[0]), counted[0]
+        return newest[0] if following is None else decode_version(following[0]), min(counted[0] + 1, limit)
+
+    def next_number(self, bucket: BucketFacts, key: str, number: int) -> int:
+        """Return the number of the version that follows this one, or `NUMBER_MAX` if it is the newest."""
+        if (row := self._state.row(_NEXT_NUMBER, (bucket.number, encode_key(key), number))) is not None:
+            assert isinstance(row[0], int), "the table is STRICT"
+            return row[0]
+        newest = self.newest(bucket, key)
+        return newest[1] if newest is not None and newest[1] > number else NUMBER_MAX
 
     def has_older(self, bucket: BucketFacts, key: str, number: int) -> bool:
         """Return whether the key has an earlier version than this one."""
-        return self._state.row(_OLDER, (bucket.number, _key(key), number)) is not None
+        return self._state.row(_OLDER, (bucket.number, encode_key(key), number)) is not None
 
     # --- changing ---------------------------------------------------------------------------------------------
 
     def put(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
         """Make this the current object, overwriting the previous one."""
-        encoded, inline = _encode_version(stored)
+        encoded, inline = encode_version(stored)
         self._evict(bucket, stored.key)
-        self._state.run(_PUT, (bucket.number, _key(stored.key), encoded, number, inline))
+        self._state.run(_PUT, (bucket.number, encode_key(stored.key), encoded, number, inline))
         self._add_to_cache(bucket, stored.key, (stored, number))
 
     def delete(self, bucket: BucketFacts, key: str) -> None:
         """Delete the current object's row."""
         self._evict(bucket, key)
-        self._state.run(_DELETE, (bucket.number, _key(key)))
+        self._state.run(_DELETE, (bucket.number, encode_key(key)))
 
     def archive(self, bucket: BucketFacts, key: str) -> None:
         """Copy the current object, if any, to the old versions. The caller then replaces or deletes it."""
-        self._state.run(_KEEP, (bucket.number, _key(key)))
+        self._state.run(_KEEP, (bucket.number, encode_key(key)))
 
     def put_old(self, bucket: BucketFacts, record: VersionRecord, number: int) -> None:
         """Add an old version."""
-        encoded, inline = _encode_version(record)
-        self._state.run(_PUT_OLD, (bucket.number, _key(record.key), encoded, number, inline))
+        encoded, inline = encode_version(record)
+        self._state.run(_PUT_OLD, (bucket.number, encode_key(record.key), encoded, number, inline))
 
     def delete_null_version(self, bucket: BucketFacts, key: str) -> None:
         """Delete the null version from the old versions."""
-        self._state.run(_DELETE_NULL, (bucket.number, _key(key)))
+        self._state.run(_DELETE_NULL, (bucket.number, encode_key(key)))
 
     def delete_version(self, bucket: BucketFacts, key: str, number: int) -> None:
         """Delete a version, whether it is current or old."""
         self._evict(bucket, key)
         for statement in _DELETE_VERSION:
-            self._state.run(statement, (bucket.number, _key(key), number))
+            self._state.run(statement, (bucket.number, encode_key(key), number))
 
     def rewrite(self, bucket: BucketFacts, stored: StoredObject, number: int) -> None:
         """Replace the record of a version, whether it is current or old."""
         self._evict(bucket, stored.key)
         for statement in _REWRITE:
-            self._state.run(statement, (*_encode_version(stored), bucket.number, _key(stored.key), number))
+            self._state.run(statement, (*encode_version(stored), bucket.number, encode_key(stored.key), number))
 
     def promote_latest(self, bucket: BucketFacts, key: str) -> bool:
         """Make the latest old version current, for a key without an object. Return False if none can be."""
-        row = self._state.row(_FIND_LAST, (bucket.number, _key(key)))
+        row = self._state.row(_FIND_LAST, (bucket.number, encode_key(key)))
         record, number = (None, 0) if row is None else _numbered(row)
         if not isinstance(record, StoredObject):
             return False
@@ -220,10 +229,10 @@ class ObjectTables:
         found: list[StoredObject] = []
         prefixes: list[str] = []
         last = after
-        first = _key(prefix) if after < prefix else _key(after) + b"\0"
+        first = encode_key(prefix) if after < prefix else encode_key(after) + b"\0"
         if delimiter and after.endswith(delimiter) and after.startswith(prefix) and len(after) > len(prefix):
-            first = _prefix_end(_key(after))
-        end = _prefix_end(_key(prefix)) if prefix else _END
+            first = _prefix_end(encode_key(after))
+        end = _prefix_end(encode_key(prefix)) if prefix else _END
         while True:
             with closing(self._state.rows(_LIST, (bucket.number, first, end))) as rows:
                 for packed, encoded in rows:
@@ -239,13 +248,11 @@ class ObjectTables:
                     last = key
                 else:
                     return Page(tuple(found), tuple(prefixes), "")
-            first = _prefix_end(_key(last))
+            first = _prefix_end(encode_key(last))
 
     def versions(self, bucket: BucketFacts, *, prefix: str, after: tuple[str, int], limit: int) -> list[Version]:
         """See `IndexTables.versions`."""
-        key, number = after
-        first, below = (_key(prefix), NUMBER_MAX) if key < prefix or not key else (_key(key), number)
-        end = _prefix_end(_key(prefix)) if prefix else _END
+        first, below, end = key_range(prefix, after)
         if first >= end:
             return []
         with closing(self._each(bucket.number, first, end, below)) as found:
@@ -262,17 +269,26 @@ class ObjectTables:
             for key, number, encoded, inline, is_object in heapq.merge(newest, chain(of_one, old), key=_sort_key):
                 assert isinstance(number, int), "the table is STRICT"
                 if key != first or number < below:
-                    yield Version(number, bool(is_object) or key != last, _decode_version(encoded, inline))
+                    yield Version(number, bool(is_object) or key != last, decode_version(encoded, inline))
                     last = key
+
+
+def key_range(prefix: str, after: tuple[str, int]) -> tuple[bytes, int, bytes]:
+    """Return the first key of a listing of versions, the number below which it continues there, and its end."""
+    key, number = after
+    end = _prefix_end(encode_key(prefix)) if prefix else _END
+    if key < prefix or not key:
+        return encode_key(prefix), NUMBER_MAX, end
+    return encode_key(key), number, end
 
 
 def _numbered(row: tuple[Value, ...]) -> tuple[VersionRecord, int]:
     encoded, number, inline = row
     assert isinstance(number, int), "the table is STRICT"
-    return _decode_version(encoded, inline), number
+    return decode_version(encoded, inline), number
 
 
-def _decode_version(encoded: Value, inline: Value = b"") -> VersionRecord:
+def decode_version(encoded: Value, inline: Value = b"") -> VersionRecord:
     """Decode a version's record. An inline object lacks its data unless `inline` is given."""
     record: object = decode_record(encoded, object)
     assert isinstance(record, StoredObject | DeleteMarker), "nothing else is written there"
@@ -282,7 +298,7 @@ def _decode_version(encoded: Value, inline: Value = b"") -> VersionRecord:
     return record
 
 
-def _encode_version(record: VersionRecord) -> tuple[bytes, bytes]:
+def encode_version(record: VersionRecord) -> tuple[bytes, bytes]:
     """Return a version's encoded record, and its data if that is stored inline."""
     if not isinstance(record, StoredObject) or record.content.depth != INLINE:
         return INDEX.encode(record), b""
@@ -303,7 +319,7 @@ def _sort_key(row: tuple[Value, ...]) -> tuple[bytes, int]:
     return key, -number
 
 
-def _key(key: str) -> bytes:
+def encode_key(key: str) -> bytes:
     """Encode a key for storage and ordering. A key that is looked up may contain a lone surrogate."""
     return key.encode(errors="surrogatepass")
 

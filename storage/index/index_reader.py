@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
 from contextlib import closing
+from functools import cached_property
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from consensus.fsm.sqlite_state import SqliteState
@@ -12,8 +15,10 @@ from storage.index.index_buckets import BucketFacts, Buckets
 from storage.index.index_entries import StoredObject, Version, VersionRecord
 from storage.index.index_expiry import OLD_KEPT_MAX, is_due
 from storage.index.index_objects import ObjectTables, Page
+from storage.index.index_rules import is_old_copy, is_system_bucket
 
 if TYPE_CHECKING:
+    from storage.index.index_old_copies import OldCopyTables
     from storage.index.index_shares import ShareTables
 
 
@@ -22,10 +27,11 @@ class IndexReader:
         self._state = state
         self._buckets = Buckets(state)
         self._objects = ObjectTables(state)
+        self._had_history_at: int | None = None  # a generation of the state
 
-    def bucket(self, name: str) -> BucketFacts | None:
-        """Return the bucket of this name, or None."""
-        return self._buckets.find(name)
+    def bucket(self, name: str, *, or_removed: bool = False) -> BucketFacts | None:
+        """Return the bucket of this name, or None. A removed bucket stays while it has old copies."""
+        return self._buckets.find(name, or_removed=or_removed)
 
     def known_bucket(self, name: str) -> BucketFacts:
         """Return the bucket of this name. Raises MissingError if there is none."""
@@ -34,9 +40,9 @@ class IndexReader:
             raise MissingError(f"no bucket {name!r}", hint="see `freecloud storage buckets`", code="bucket.missing")
         return bucket
 
-    def buckets(self) -> Iterator[BucketFacts]:
+    def buckets(self, *, or_removed: bool = False) -> Iterator[BucketFacts]:
         """Yield all buckets by name, as of the start of this batch. Finish before any change."""
-        return self._buckets.each()
+        return (bucket for bucket in self._buckets.each() if or_removed or not bucket.removed_ms)
 
     def find(self, bucket: BucketFacts, key: str) -> StoredObject | None:
         """Return the object with this key, or None."""
@@ -45,6 +51,13 @@ class IndexReader:
     def find_version(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[VersionRecord, int] | None:
         """Return the record and number of a version. The number None selects the null version."""
         return self._objects.find_version(bucket, key, number)
+
+    def find_kept(self, bucket: BucketFacts, key: str, number: int | None) -> tuple[VersionRecord, int] | None:
+        """Like `find_version`, but also find old copies. S3 and share links must not use it."""
+        if number is None or not is_old_copy(number):
+            return self.find_version(bucket, key, number)
+        record = self.old_copies.find(bucket, key, number) if bucket.old_copies.count else None
+        return None if record is None else (record, number)
 
     def is_due(self, bucket: BucketFacts, key: str, number: int, now_ms: int, *, kept: int = OLD_KEPT_MAX) -> bool:
         """Return whether a version has expired under the bucket's rules.
@@ -87,20 +100,31 @@ class IndexReader:
         """
         return self._objects.versions(bucket, prefix=prefix, after=after, limit=limit)
 
+    def kept_versions(
+        self, bucket: BucketFacts, *, prefix: str = "", after: tuple[str, int] = ("", 0), limit: int
+    ) -> list[Version]:
+        """Like `versions`, but each key's old copies follow its versions. S3 and share links must not use it."""
+        versions = self.versions(bucket, prefix=prefix, after=after, limit=limit)
+        if not bucket.old_copies.count:
+            return versions
+        with closing(self.old_copies.each(bucket, prefix, after)) as copies:
+            return list(islice(heapq.merge(versions, copies, key=lambda each: each.record.key), limit))
+
     def all_versions(
         self, *, after: tuple[str, str, int] = ("", "", 0), limit: int
     ) -> list[tuple[BucketFacts, Version]]:
-        """List the versions of all buckets, by bucket name. `after` starts with the bucket's name.
+        """List the versions and old copies of all buckets, removed ones too, by name. `after` starts with the name.
 
         A full scan, such as the garbage collector's, yields to other tasks between calls. It misses no surviving
-        version, because a version keeps its position in this order when it becomes an old one.
+        version, because an old version keeps its position in this order, and an old copy moves to a later one.
         """
         name, key, number = after
         found: list[tuple[BucketFacts, Version]] = []
         with closing(self._buckets.each(name)) as buckets:
             for bucket in buckets:
                 behind = (key, number) if bucket.name == name else ("", 0)
-                found += [(bucket, each) for each in self.versions(bucket, after=behind, limit=limit - len(found))]
+                page = self.kept_versions(bucket, after=behind, limit=limit - len(found))
+                found += [(bucket, each) for each in page]
                 if len(found) == limit:
                     break
         return found
@@ -109,6 +133,24 @@ class IndexReader:
     def weight(self) -> int:
         """The part of `weight_max` that is in use."""
         return self._buckets.weight
+
+    @property
+    def has_history(self) -> bool:
+        """Whether the index has the tables for old copies and marks."""
+        generation = self._state.generation
+        if self._had_history_at != generation and self._state.row("SELECT 1 FROM sqlite_schema WHERE name = 'marks'"):
+            self._had_history_at = generation
+        return self._had_history_at == generation
+
+    def keeps_old_copies(self, bucket: BucketFacts) -> bool:
+        return bucket.old_copies.is_on and not is_system_bucket(bucket.name) and self.has_history
+
+    @cached_property
+    def old_copies(self) -> OldCopyTables:
+        """The old copies and marks. Ask `has_history` first."""
+        from storage.index.index_old_copies import OldCopyTables
+
+        return OldCopyTables(self._state, self._buckets)
 
     @property
     def has_shares(self) -> bool:

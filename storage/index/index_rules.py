@@ -40,6 +40,12 @@ IMPORTED_NUMBER_MAX = 2**48
 """Leaves half of the 12-digit version ids for later versions."""
 
 
+OLD_COPY_BASE = 2**56
+"""An old copy's number is that of the entry that discarded it, less this. It is listed after the key's versions."""
+
+OLD_COPY_NAME = re.compile(r"old-[0-9a-f]{12}")
+
+
 def part_of(slot: int) -> str:
     """Return the name of a group's index, in its log and on disk."""
     return f"{PART}.{slot}"
@@ -138,12 +144,28 @@ def next_version(settings: BucketSettings, index: int) -> int:
     return version_number(settings.versioning, version_offset(settings) + index)
 
 
+def entry_number(settings: BucketSettings, index: int) -> int:
+    """Return the even number that places the entry at this log index among a bucket's versions."""
+    return 2 * (version_offset(settings) + index)
+
+
+def is_old_copy(number: int) -> bool:
+    return -OLD_COPY_BASE <= number < -OLD_COPY_BASE // 2
+
+
+def old_copy_number(name: str) -> int | None:
+    """Return the number of the old copy with this id, or None if it is no such id."""
+    return 2 * int(name.removeprefix("old-"), 16) - OLD_COPY_BASE if OLD_COPY_NAME.fullmatch(name) else None
+
+
 def is_null_version(number: int) -> bool:
     return number % 2 == 0
 
 
 def version_name(number: int) -> str:
     """Return the id of the version with this number. Later ids sort after earlier ones."""
+    if is_old_copy(number):
+        return f"old-{(number + OLD_COPY_BASE) >> 1:012x}"
     return NULL_VERSION if is_null_version(number) else f"{number >> 1:012x}"
 
 

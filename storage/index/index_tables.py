@@ -21,12 +21,15 @@ from mesh.errors import ProtocolError, UpgradeNeeded
 from storage.index.index_buckets import CREATE_BUCKETS, CREATE_SETTINGS, BucketFacts, change_time_ms, content_problem
 from storage.index.index_entries import (
     FILES,
+    AddMark,
     AddShare,
+    Cause,
     ChangeBucket,
     ChangeUpload,
     DeleteMarker,
     DeleteObject,
     DeleteVersion,
+    DeleteVersions,
     EndShare,
     Expire,
     HandOverShares,
@@ -37,26 +40,31 @@ from storage.index.index_entries import (
     ReencryptObject,
     ReencryptVersion,
     RemoveBucket,
+    RestoreObjects,
     RestoreVersion,
     SetExpiry,
     SetMetadata,
     SetQuota,
     SetVersioning,
+    StartHistory,
     StoredObject,
     Versioning,
     VersionRecord,
 )
 from storage.index.index_expiry import expiry_problem, with_rule
-from storage.index.index_objects import CREATE_INLINE, CREATE_OBJECTS, CREATE_VERSIONS
+from storage.index.index_objects import CREATE_INLINE, CREATE_OBJECTS, CREATE_VERSIONS, NUMBER_MAX
 from storage.index.index_reader import IndexReader
 from storage.index.index_rules import (
     BUCKET_NAME,
     PART,
     SYSTEM_BUCKET_NAME,
     WEIGHT_MAX,
+    entry_number,
     invalid_bucket_name,
     invalid_versioning,
+    is_old_copy,
     is_over_quota,
+    is_system_bucket,
     key_problem,
     next_version,
     no_bucket,
@@ -131,6 +139,20 @@ def _as_bucket_change(change: ChangeBucket | SetQuota | SetVersioning | SetExpir
     return change
 
 
+def _made_again(removed: BucketFacts, change: MakeBucket, context: Context) -> BucketFacts:
+    """Return a new bucket with a removed one's old copies, keys and order of version numbers, but default settings."""
+    return replace(
+        removed,
+        bucket_id=change.bucket_id,
+        created_ms=context.time_ms,
+        quota_bytes=change.quota_bytes,
+        settings=replace(removed.settings, versioning=Versioning.NEVER, expiry=()),
+        min_copies=2,
+        old_copies=replace(removed.old_copies, is_on=True),
+        removed_ms=0,
+    )
+
+
 class IndexPart(SqlitePart["IndexTables"]):
     """Plugs the object index into a Raft group's state machine."""
 
@@ -183,11 +205,17 @@ class IndexTables(IndexReader):
             change: object = FILES.decode(payload)
         except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about files cannot be read", str(error))
+        result = self._apply(change, context)
+        if isinstance(result, Done) and self.has_history:
+            self.old_copies.trim_index(self._weight_max, context)
+        return result
+
+    def _apply(self, change: object, context: Context) -> Result:
         match change:
             case MakeBucket():
                 return self._make_bucket(change, context)
             case RemoveBucket(name=name):
-                return self._remove_bucket(name)
+                return self._remove_bucket(name, context)
             case ChangeBucket() | SetQuota() | SetVersioning() | SetExpiry():
                 return self._change_bucket(_as_bucket_change(change))
             case Expire():
@@ -209,9 +237,15 @@ class IndexTables(IndexReader):
             case ReencryptObject() | ReencryptVersion():
                 return self._reencrypt(change)
             case ImportVersion():
-                from storage.index.index_imports import apply_import
-
-                return apply_import(change, self._buckets, self._objects, self._weight_max)
+                return self._import(change, context)
+            case StartHistory():
+                return self._start_history()
+            case AddMark():
+                return self._add_mark(change, context)
+            case RestoreObjects():
+                return self._restore_objects(change, context)
+            case DeleteVersions():
+                return self._delete_versions(change, context)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def _make_bucket(self, change: MakeBucket, context: Context) -> Result:
@@ -223,21 +257,32 @@ class IndexTables(IndexReader):
             return conflict(f"there is a bucket {change.name} already", "")
         if not self._takes_buckets:
             return refused("bucket.elsewhere", "new buckets lie in groups of their own", hint="try again")
-        self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes)
+        if (removed := self.bucket(change.name, or_removed=True)) is None:
+            self._buckets.make(change.name, change.bucket_id, context.time_ms, change.quota_bytes)
+        else:
+            self._buckets.set(_made_again(removed, change, context))
         return done(change.name)
 
-    def _remove_bucket(self, name: str) -> Result:
+    def _remove_bucket(self, name: str, context: Context) -> Result:
         bucket = self.bucket(name)
         if bucket is None:
             return no_bucket(name)
         if bucket.objects or bucket.old_versions:
             return not_empty(name, bucket.objects, bucket.old_versions)
         if self.has_uploads:
-            self.uploads.clear(bucket)
+            bucket = self.uploads.clear(bucket)
         if self.has_shares:
             self.shares.clear(bucket)
+        self._end_marks(bucket)
+        if not bucket.old_copies.count:
+            return done(self._delete_bucket(bucket))
+        self._buckets.set(replace(bucket, removed_ms=max(1, context.time_ms)))
+        return done("" if bucket.bucket_id == bucket.key_id else bucket.bucket_id)
+
+    def _delete_bucket(self, bucket: BucketFacts) -> str:
+        """Delete a bucket's row, and return the ids whose keys have become useless."""
         self._buckets.remove(bucket)
-        return done(bucket.bucket_id)
+        return " ".join(dict.fromkeys((bucket.bucket_id, bucket.key_id)))
 
     def _change_bucket(self, change: ChangeBucket) -> Result:
         bucket = self.bucket(change.name)
@@ -255,6 +300,8 @@ class IndexTables(IndexReader):
         settings = replace(bucket.settings, versioning=change.versioning or bucket.settings.versioning, expiry=expiry)
         quota_bytes = bucket.quota_bytes if change.quota_bytes is None else change.quota_bytes
         min_copies = change.min_copies or bucket.min_copies
+        if change.keeps_old_copies is not None:
+            bucket = replace(bucket, old_copies=replace(bucket.old_copies, is_on=change.keeps_old_copies))
         self._buckets.set(replace(bucket, quota_bytes=quota_bytes, settings=settings, min_copies=min_copies))
         return done(bucket.name)
 
@@ -285,23 +332,73 @@ class IndexTables(IndexReader):
             return source_changed()
         result = self.add(bucket, known, copy, context)
         if isinstance(result, Done):
-            self._delete(DeleteObject(bucket.name, source.key, ()), context)
+            self._delete(DeleteObject(bucket.name, source.key, ()), context, Cause.RENAMED)
         return result
 
     def _restore(self, change: RestoreVersion, context: Context) -> Result:
         bucket = self.bucket(change.bucket)
         if bucket is None:
             return no_bucket(change.bucket)
-        found = self.find_version(bucket, change.key, change.version)
+        return self._make_current(bucket, change.key, change.version, context)
+
+    def _make_current(
+        self, bucket: BucketFacts, key: str, number: int, context: Context, *, has_room: bool = False
+    ) -> Result:
+        found = self.find_kept(bucket, key, number)
         if found is None:
-            return no_version(change.key, change.bucket)
+            return no_version(key, bucket.name)
         record, _ = found
         if isinstance(record, DeleteMarker):
-            return was_removed(change.key)
+            return was_removed(key)
         if why := content_problem(bucket, record.content):
             return usage("this cannot be an object's contents", why)
-        known = self.find(bucket, change.key)
-        return self.add(bucket, known, replace(record, modified_ms=change_time_ms(bucket, context)), context)
+        stored = replace(record, modified_ms=change_time_ms(bucket, context))
+        return self.add(bucket, self.find(bucket, key), stored, context, has_room=has_room, is_restore=True)
+
+    def _restore_objects(self, change: RestoreObjects, context: Context) -> Result:
+        if len({key for key, _ in change.versions}) < len(change.versions):
+            return usage("cannot restore these objects", "a key is listed twice")
+        handled = changed = 0
+        for key, number in change.versions:
+            bucket = self.bucket(change.bucket)
+            if bucket is None or bucket.bucket_id != change.bucket_id:
+                return no_bucket(change.bucket)
+            is_present = self.find(bucket, key) is not None
+            if number is None and is_present:
+                self._delete(DeleteObject(bucket.name, key, ()), context, is_restore=True)
+                changed += 1
+            elif number is not None and (change.replaces or not is_present):
+                result = self._make_current(bucket, key, number, context, has_room=change.ignores_quota)
+                if not isinstance(result, Done):
+                    return done(f"{handled} {changed}") if handled else result
+                changed += 1
+            handled += 1
+        return done(f"{handled} {changed}")
+
+    def _start_history(self) -> Result:
+        if not self.has_history:
+            self.old_copies.create()
+        return done()
+
+    def _add_mark(self, change: AddMark, context: Context) -> Result:
+        bucket = self.bucket(change.bucket)
+        if bucket is None:
+            return no_bucket(change.bucket)
+        self._start_history()
+        return done(f"{bucket.bucket_id} {self.old_copies.mark(bucket, change.nonce, context)}")
+
+    def _import(self, change: ImportVersion, context: Context) -> Result:
+        from storage.index.index_imports import IMPORTED, apply_import
+
+        bucket = self.bucket(change.bucket)
+        if bucket is None:
+            return no_bucket(change.bucket)
+        number = self._next_number(bucket, context)
+        result = apply_import(change, self._buckets, self._objects, self._weight_max, unversioned_number=number)
+        has_own_number = change.version or bucket.settings.versioning is not Versioning.NEVER
+        if result == done(IMPORTED) and has_own_number:
+            self._end_marks(bucket, change.version)  # it would seem to have been there
+        return result
 
     def _set_metadata(self, change: SetMetadata, context: Context) -> Result:
         bucket = self.bucket(change.bucket)
@@ -320,6 +417,7 @@ class IndexTables(IndexReader):
         assert newest is not None, "it is the object"
         self._objects.rewrite(bucket, stored, newest[1])
         self._buckets.count(bucket, known, stored, objects=0)
+        self._end_marks(bucket, newest[1])
         return done(stored.etag)
 
     def add(
@@ -330,20 +428,49 @@ class IndexTables(IndexReader):
         context: Context,
         *,
         has_room: bool = False,
+        is_restore: bool = False,
     ) -> Result:
         """Store an object in place of `known`, if the limits allow it. Call this only while applying an entry."""
-        gone = self._replaced_version(bucket, stored.key, known)
+        gone, gone_number = self._replaced_version(bucket, stored.key)
         if not has_room and is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
             return over_quota(bucket.name, bucket.quota_bytes)
         grown = weight_of(stored) - weight_of(gone)
         if not has_room and grown > 0 and self.weight + grown > self._weight_max:
             return too_many(self._weight_max)
         self._archive_current(bucket, stored.key)
-        self._objects.put(bucket, stored, next_version(bucket.settings, context.index))
+        self._objects.put(bucket, stored, self._next_number(bucket, context))
         self._buckets.count(bucket, gone, stored, objects=int(known is None))
+        if gone is not None:
+            self._discard(bucket, gone, gone_number, Cause.REPLACED, context, is_restore=is_restore)
         return done(stored.etag)
 
-    def _delete(self, change: DeleteObject, context: Context) -> Result:
+    def _next_number(self, bucket: BucketFacts, context: Context) -> int:
+        """Return the number of the version that an entry makes. Marks need it in unversioned buckets too."""
+        if bucket.settings.versioning is Versioning.NEVER and self.has_history:
+            return entry_number(bucket.settings, context.index)
+        return next_version(bucket.settings, context.index)
+
+    def _discard(
+        self, before: BucketFacts, gone: VersionRecord, number: int, cause: Cause, context: Context, *, is_restore: bool
+    ) -> None:
+        """Keep a version that was just replaced or deleted as an old copy, if the bucket does that.
+
+        A restore keeps it even if old copies are off. It may also exceed the bound for a while, or it would push out
+        the copies that it has yet to restore.
+        """
+        if self.keeps_old_copies(before) or (is_restore and self.has_history and not is_system_bucket(before.name)):
+            self.old_copies.keep(before, gone, number, cause, context)
+            self.old_copies.trim(before, context, factor=2 if is_restore else 1)
+        else:
+            self._end_marks(before, number)
+
+    def _end_marks(self, bucket: BucketFacts, first: int = 0, end: int = NUMBER_MAX) -> None:
+        if self.has_history:
+            self.old_copies.end_marks(bucket, first, end)
+
+    def _delete(
+        self, change: DeleteObject, context: Context, cause: Cause = Cause.DELETED, *, is_restore: bool = False
+    ) -> Result:
         bucket = self.bucket(change.bucket)
         if bucket is None:
             return no_bucket(change.bucket)
@@ -352,7 +479,7 @@ class IndexTables(IndexReader):
             return missing(f"no object {change.key!r} in {change.bucket}")
         if unmet := unmet_condition(known, change.if_match, ()):
             return unmet
-        gone, versioning = self._replaced_version(bucket, change.key, known), bucket.settings.versioning
+        (gone, gone_number), versioning = self._replaced_version(bucket, change.key), bucket.settings.versioning
         marker = None if versioning is Versioning.NEVER else DeleteMarker(change.key, change_time_ms(bucket, context))
         self._archive_current(bucket, change.key)
         self._objects.delete(bucket, change.key)
@@ -361,18 +488,19 @@ class IndexTables(IndexReader):
         if marker is not None:
             self._objects.put_old(bucket, marker, next_version(bucket.settings, context.index))
         self._buckets.count(bucket, gone, marker, objects=-1)
+        if gone is not None:
+            self._discard(bucket, gone, gone_number, cause, context, is_restore=is_restore)
         return done()
 
-    def _replaced_version(self, bucket: BucketFacts, key: str, known: StoredObject | None) -> VersionRecord | None:
-        """Return the version that the next write of this key will discard. `known` is the current object."""
+    def _replaced_version(self, bucket: BucketFacts, key: str) -> tuple[VersionRecord | None, int]:
+        """Return the version that the next write of this key will discard, and its number."""
         match bucket.settings.versioning:
             case Versioning.NEVER:
-                return known
+                return self._objects.newest(bucket, key) or (None, 0)
             case Versioning.ON:
-                return None
+                return None, 0
             case Versioning.OFF:
-                null_version = self.find_version(bucket, key, None)
-                return None if null_version is None else null_version[0]
+                return self.find_version(bucket, key, None) or (None, 0)
 
     def _archive_current(self, bucket: BucketFacts, key: str) -> None:
         """Before a write or delete, keep the current object as an old version, and discard a replaced null version."""
@@ -385,11 +513,15 @@ class IndexTables(IndexReader):
         bucket = self.bucket(change.bucket)
         if bucket is None:
             return no_bucket(change.bucket)
-        found = self.find_version(bucket, change.key, change.version)
+        found = self.find_kept(bucket, change.key, change.version)
         if found is None:
             return no_version(change.key, change.bucket)
+        if is_old_copy(change.version):
+            self.old_copies.drop(bucket, change.key, change.version)
+            return done()
         gone, _ = found
         was_there = self.find(bucket, change.key) is not None
+        self._end_marks(bucket, change.version, self._objects.next_number(bucket, change.key, change.version))
         self._objects.delete_version(bucket, change.key, change.version)
         stays = self.find(bucket, change.key) is not None
         if self.has_shares:
@@ -399,6 +531,29 @@ class IndexTables(IndexReader):
         is_there = stays or self._objects.promote_latest(bucket, change.key)
         self._buckets.count(bucket, gone, None, objects=is_there - was_there)
         return done()
+
+    def _delete_versions(self, change: DeleteVersions, context: Context) -> Result:
+        bucket = self.bucket(change.bucket, or_removed=True)
+        if bucket is None or bucket.bucket_id != change.bucket_id:
+            return no_bucket(change.bucket)
+        early_ms = context.time_ms if change.is_early else 0
+        for key, number in change.versions:
+            if is_old_copy(number):
+                if bucket.old_copies.count:
+                    self.old_copies.drop(bucket, key, number, early_ms=early_ms)
+            elif not self._decides_current(bucket, key, number):
+                self._delete_version(DeleteVersion(bucket.name, key, number))
+            bucket = self.bucket(change.bucket, or_removed=True)
+            assert bucket is not None, "nothing here deletes it"
+        if bucket.removed_ms and not bucket.old_copies.count:
+            return done(self._delete_bucket(bucket))
+        return done()
+
+    def _decides_current(self, bucket: BucketFacts, key: str, number: int) -> bool:
+        """Return whether a version is the key's object, or a delete marker that hides earlier versions."""
+        if self._objects.next_number(bucket, key, number) < NUMBER_MAX:
+            return False
+        return self.find(bucket, key) is not None or self._objects.has_older(bucket, key, number)
 
     def _expire(self, change: Expire, context: Context) -> Result:
         """Delete the listed versions that have expired. One that was written or restored meanwhile is not affected."""
@@ -415,7 +570,7 @@ class IndexTables(IndexReader):
                 continue
             newest = self._objects.newest(bucket, key)
             if newest is not None and newest[1] == number:
-                self._delete(DeleteObject(bucket.name, key, ()), context)
+                self._delete(DeleteObject(bucket.name, key, ()), context, Cause.EXPIRED)
             else:
                 self._delete_version(DeleteVersion(bucket.name, key, number))
             expired += 1
@@ -426,7 +581,7 @@ class IndexTables(IndexReader):
         if bucket is None or bucket.bucket_id != change.bucket_id:
             return no_bucket(change.bucket)
         if isinstance(change, ReencryptVersion):
-            found = self.find_version(bucket, change.key, change.version)
+            found = self.find_kept(bucket, change.key, change.version)
         else:
             found = self._objects.newest(bucket, change.key)
         known, number = found or (None, 0)
@@ -435,6 +590,9 @@ class IndexTables(IndexReader):
         if why := content_problem(bucket, change.now):
             return usage("this cannot be an object's contents", why)
         now = replace(known, content=change.now)
-        self._objects.rewrite(bucket, now, number)
-        self._buckets.count(bucket, known, now, objects=0)
+        if is_old_copy(number):
+            self.old_copies.rewrite(bucket, number, known, now)
+        else:
+            self._objects.rewrite(bucket, now, number)
+            self._buckets.count(bucket, known, now, objects=0)
         return done(known.etag)

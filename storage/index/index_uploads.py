@@ -174,6 +174,7 @@ _DELETE = "DELETE FROM uploads WHERE bucket = ? AND key = ? AND id = ?"
 _PARTS = "SELECT number, record FROM parts WHERE bucket = ? AND upload = ? AND number > ? ORDER BY number LIMIT ?"
 _PUT_PART = "INSERT OR REPLACE INTO parts VALUES (?, ?, ?, ?, ?, ?)"
 _PART_TOTALS = "SELECT generation, count(*), sum(weight) FROM parts WHERE bucket = ? AND upload = ? GROUP BY generation"
+_GENERATIONS = "SELECT generation, count(*) FROM parts WHERE bucket = ? GROUP BY generation"
 _DELETE_PARTS = "DELETE FROM parts WHERE bucket = ? AND upload = ?"
 _COMPLETED = "SELECT etag, version FROM completed_uploads WHERE bucket = ? AND id = ? AND key = ?"
 _REMEMBER = "INSERT INTO completed_uploads VALUES (?, ?, ?, ?, ?, ?)"
@@ -291,10 +292,12 @@ class UploadTables:
                 self._drop(bucket, upload)
                 return done()
 
-    def clear(self, bucket: BucketFacts) -> None:
-        """Delete the uploads of a bucket that is being removed."""
+    def clear(self, bucket: BucketFacts) -> BucketFacts:
+        """Delete the uploads of an empty bucket that is being removed, and return the bucket as it is then."""
+        generations = {generation: -count for generation, count in self._rows(_GENERATIONS, bucket.number)}
         for statement in _CLEAR:
             self._state.run(statement, (bucket.number,))
+        return self._buckets.count_parts(bucket, -bucket.size_bytes, -bucket.weight, generations)
 
     def _start(self, bucket: BucketFacts, entry: StartUpload, context: Context) -> Result:
         if why := key_problem(entry.key):

@@ -24,10 +24,20 @@ from consensus.proposals.outcomes import Committed
 from consensus.proposals.refusal_texts import error_of
 from consensus.raft.quorum import can_continue
 from mesh.errors import ConflictError, MissingError, NoQuorumError, UnavailableError, UsageError
+from mesh.levels import GATE
 from mesh.names import NodeId
 from storage.index.index_buckets import CACHED_MAX, BucketFacts
-from storage.index.index_entries import FILES, Change, ChangeUpload, ImportVersion, MakeBucket, PutObject, SetMetadata
-from storage.index.index_rules import no_bucket
+from storage.index.index_entries import (
+    FILES,
+    Change,
+    ChangeUpload,
+    ImportVersion,
+    MakeBucket,
+    PutObject,
+    SetMetadata,
+    StartHistory,
+)
+from storage.index.index_rules import is_system_bucket, no_bucket
 from storage.index.index_tables import IndexPart, IndexTables
 from storage.replication.redundancy import Log, Redundancy
 
@@ -117,12 +127,12 @@ class Indexes:
         """Return the state machine of every index on this node, with the function that opens it."""
         return {_part_of(hosted): partial(self._opened, hosted) for hosted in self._groups.hosted.values()}
 
-    def available_buckets(self) -> list[BucketFacts]:
+    def available_buckets(self, *, or_removed: bool = False) -> list[BucketFacts]:
         """List the buckets by name, except those of `unavailable` indexes. So a missing bucket proves nothing."""
         found: list[BucketFacts] = []
         for opened in self.each():
             with suppress(UnavailableError), opened() as index:
-                found += index.buckets()
+                found += index.buckets(or_removed=or_removed)
         return sorted(found, key=lambda bucket: bucket.name)
 
     def unavailable(self) -> list[int]:
@@ -281,7 +291,17 @@ class Indexes:
         # Its leader may not have heard of that yet.
         if 0 < key_generation < key_floor_of(self._ledger.state).generation:
             raise error_of(OLD_KEY)
+        if not is_system_bucket(bucket_name) and not self._has_history(log) and GATE.allows(31):
+            await log.propose(ForPart(log.part.name, FILES.encode(StartHistory())), deadline=deadline)
         return await self._propose(log, ForPart(log.part.name, payload, key_generation), change, deadline)
+
+    def _has_history(self, log: HostedGroup) -> bool:
+        """Check this node's copy. If that is behind or cannot be read, another `StartHistory` does no harm."""
+        part = _part_of(log)
+        if part.required_entry is not None:
+            return False
+        with part.maintaining() as index:
+            return index.has_history
 
     async def _propose(self, log: HostedGroup, entry: ForPart, change: Change, deadline: float) -> Committed:
         """Commit an entry; one that adds an object or a bucket also has to reach a second node."""

@@ -29,6 +29,7 @@ from mesh.peers.peers import Peers
 from storage.chunks.chunks import name_of
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import INLINE, StoredObject, Version
+from storage.index.index_rules import is_old_copy
 from storage.objects.bloom import PART, pages_of
 from storage.objects.service import Files
 from storage.replication.chunk_calls import FETCH, VERIFY, FetchChunk
@@ -85,6 +86,7 @@ class Count:
     restored: int = 0  # chunks that only a remote had
     silent_remotes: set[str] = field(default_factory=set)
     last_lost: Owner | None = None
+    last_incomplete: Owner | None = None  # the same, or an old copy
 
     def lose(self, owner: Owner) -> None:
         """Count an object as lost. Its lost chunks are reported consecutively."""
@@ -177,8 +179,8 @@ class ReplicaAudit:
             Count(set(self._alive()), stale, readers, set(self._untrusted()), set(self._part_time())),
             list[tuple[Owner, bytes | None]](),
         )
-        buckets = self._files.buckets()
-        total = sum(bucket.objects + bucket.old_versions for bucket in buckets)
+        buckets = self._files.buckets(or_removed=True)
+        total = sum(bucket.kept_count for bucket in buckets)
         count.one_copy_buckets = {bucket.name for bucket in buckets if bucket.min_copies < WRITE_QUORUM}
         with self._jobs.running("files.census", "checking the copies of all files", total) as job:
             for opened in self._files.indexes.each():
@@ -297,7 +299,7 @@ class ReplicaAudit:
         """Queue the chunks of one version for counting. None stands for the chunks of an unreadable list."""
         if not isinstance(version.record, StoredObject):
             return
-        count.objects += version.number != PART
+        count.objects += version.number != PART and version.old_copy is None
         owner = bucket.name, version.record.key, -1 if version.is_newest else version.number
         if version.record.content.depth == INLINE:
             return
@@ -332,9 +334,13 @@ class ReplicaAudit:
         for owner, name in waiting:
             count.chunks += name is not None
             if name is None:
+                if owner == count.last_incomplete:  # even an old copy's lost list stops garbage collection
+                    count.lose(owner)
                 count.unlisted += owner != count.last_lost  # else the list itself is what is lost
             elif not held[name] and name not in count.only_part_time:
-                count.lose(owner)
+                count.last_incomplete = owner
+                if not is_old_copy(owner[2]):  # removing a lost object must end the alert
+                    count.lose(owner)
             elif len(held[name]) < copies:
                 count.short += 1
                 count.single += len(held[name]) == 1

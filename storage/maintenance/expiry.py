@@ -1,6 +1,6 @@
 """Deletes objects and old versions according to their bucket's expiry rules (`storage.index.index_expiry`).
 
-Incomplete multipart uploads expire in every bucket.
+Incomplete multipart uploads and old copies expire in every bucket.
 
 The leader scans periodically, and a node that changes a rule scans immediately. Any node may scan at any time, because
 each deletion is checked again when it is applied. A clock that is set forward could empty buckets, however. So the time
@@ -139,8 +139,9 @@ class Expirer:
             where = f"in bucket {short_id(bucket.bucket_id)}"
             total = bucket.objects + bucket.old_versions
             try:
+                await self._expire_old_copies(bucket, now_ms)
                 await self._expire_uploads(bucket, now_ms)
-                if not bucket.settings.expiry:
+                if bucket.removed_ms or not bucket.settings.expiry:
                     continue
                 with self._jobs.running("files.expire", f"deleting expired objects {where}", total) as job:
                     expired = await self._expire(bucket, now_ms, job)
@@ -157,11 +158,16 @@ class Expirer:
         return removed
 
     async def _candidates(self) -> tuple[list[BucketFacts], int]:
-        """Return the buckets in which something can expire, and the time. Return no buckets if the time is unknown."""
-        buckets = self._files.indexes.available_buckets()
-        wanted = [bucket for bucket in buckets if bucket.settings.expiry or self._has_uploads(bucket)]
-        wall_ms = await self._now_ms() if wanted else None
-        return ([], 0) if wall_ms is None else (wanted, self._time.accept(wall_ms, self._boottime()))
+        """Return all buckets, and the time. Return no buckets if the time is unknown."""
+        buckets = self._files.indexes.available_buckets(or_removed=True)
+        wall_ms = await self._now_ms() if buckets else None  # a jump must be known before the first file is deleted
+        return ([], 0) if wall_ms is None else (buckets, self._time.accept(wall_ms, self._boottime()))
+
+    async def _expire_old_copies(self, bucket: BucketFacts, now_ms: int) -> None:
+        if bucket.old_copies.count or bucket.removed_ms:
+            from storage.objects.old_copies import OldCopyRemoval
+
+            await OldCopyRemoval(self._files, bucket).drop_due(now_ms)
 
     def _has_uploads(self, bucket: BucketFacts) -> bool:
         with suppress(UnavailableError):  # another index is being fetched

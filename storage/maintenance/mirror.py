@@ -228,16 +228,16 @@ class Mirror:
         followed.missing = failed
 
     async def _added_by(self, entries: Sequence[bytes], opened: Opened) -> Contents:
-        """Yield the contents that these entries added, except those known to have been replaced or deleted since."""
+        """Yield the contents that these entries added, except those known to have been discarded since."""
         for payload in entries:
             await trio.lowlevel.checkpoint()
             if (added := _addition_in(payload)) is None:
                 continue
             name, key, content = added
             with opened() as index:
-                if (bucket := index.bucket(name)) is None:
+                if (bucket := index.bucket(name, or_removed=True)) is None:
                     continue
-                if key and bucket.settings.versioning is Versioning.NEVER:
+                if key and bucket.settings.versioning is Versioning.NEVER and not index.keeps_old_copies(bucket):
                     stored = index.find(bucket, key)
                     if stored is None or stored.content != content:
                         continue

@@ -76,12 +76,12 @@ class Reclaim:
                 continue
             is_done = False
             with suppress(NoSpace):  # the index has no room to note a deletion; the next sweep tries again
-                is_done = await self._sweep()
+                is_done = await self.sweep()
             now = trio.current_time()
             swept, paused_until = contents, now + PAUSE_FACTOR * (now - began)
             due, pause_s = inf if is_done else now + pause_s, min(2 * pause_s, PAUSE_S_MAX)
 
-    async def _sweep(self) -> bool:
+    async def sweep(self) -> bool:
         """Sweep and compact once, and return whether nothing is left to free."""
         began = trio.current_time()
         if await self._repair_worker.sweep(KEPT_S):
@@ -90,7 +90,7 @@ class Reclaim:
 
     def _contents(self) -> Hashable:
         """Return a value that changes when objects are removed or replaced."""
-        buckets = self._files.indexes.available_buckets()
+        buckets = self._files.indexes.available_buckets(or_removed=True)
         return tuple(buckets), self._store.statistics().chunks
 
     async def pending_bytes(self) -> int | None:

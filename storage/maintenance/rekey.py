@@ -87,7 +87,7 @@ class Rekey:
         objects = 0
         for bucket in buckets:
             with suppress(MissingError):  # a moment after it was made, or before this node was given its key
-                newest = self._keys.generations(bucket.bucket_id)[0]
+                newest = self._keys.generations(bucket.key_id)[0]
                 objects += sum(count for generation, count in bucket.key_counts if generation != newest)
         return objects
 
@@ -174,12 +174,12 @@ class Rekey:
             raise failure
 
     async def _old_in(self, name: str) -> AsyncGenerator[Callable[..., Awaitable[bool]]]:
-        """Yield a call that re-encrypts it for each part and each version that is under an old key."""
+        """Yield a call that re-encrypts it for each part, version and old copy that is under an old key."""
         bucket = self._files.bucket(name)
         async for parts in parts_of(partial(self._files.index, name), bucket):
             from storage.objects.multipart import Multipart
 
-            newest = self._keys.generations(bucket.bucket_id)[0]
+            newest = self._keys.generations(bucket.key_id)[0]
             for position, part in parts:
                 if part.content.generation != newest:
                     yield partial(Multipart(self._files).reencrypt, bucket, position, part.content)
@@ -188,8 +188,8 @@ class Rekey:
             await trio.lowlevel.checkpoint()  # there may be millions, and few of them old
             bucket = self._files.bucket(name)
             with self._files.index(name) as index:
-                page = index.versions(bucket, after=after, limit=PAGE)
-            newest = self._keys.generations(bucket.bucket_id)[0]
+                page = index.kept_versions(bucket, after=after, limit=PAGE)
+            newest = self._keys.generations(bucket.key_id)[0]
             for version in page:
                 stored = version.record
                 if isinstance(stored, StoredObject) and stored.content.generation != newest:
@@ -218,11 +218,11 @@ class Rekey:
         taken_from = await self._files.indexes.retire_keys(name, deadline=trio.current_time() + REQUEST_S)
         bucket = self._files.bucket(name)  # nothing is awaited between this and the check of the keys
         if unused := frozenset(each for each in self._unused_generations(bucket) if each < taken_from):
-            await self._keys.forget(bucket.bucket_id, unused, deadline=trio.current_time() + REQUEST_S)
+            await self._keys.forget(bucket.key_id, unused, deadline=trio.current_time() + REQUEST_S)
 
     def _unused_generations(self, bucket: BucketFacts) -> frozenset[int]:
         """Return the generations of the keys that no object uses or will use."""
-        kept = self._keys.generations(bucket.bucket_id)
+        kept = self._keys.generations(bucket.key_id)
         needed = {kept[-1] if generation == FIRST_KEY else generation for generation, _ in bucket.key_counts}
         return frozenset(kept[1:]) - needed
 

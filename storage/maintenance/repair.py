@@ -437,6 +437,13 @@ class RepairWorker:
         """Return whether a local chunk was unreferenced at the last sweep."""
         return name in self._unreferenced and trio.current_time() < self._swept_at + KNOWN_S
 
+    def has_swept_since(self, moment: float) -> bool:
+        return self._swept_at >= moment
+
+    def has_collected(self, moment: float) -> bool:
+        """Check whether the chunks that a sweep had found unused by then are gone."""
+        return all(since > moment for _, since in list(self._unreferenced.values()))
+
     def is_clean_since(self, moment: float) -> bool:
         """Check whether a sweep has succeeded since then and left no unused chunk behind."""
         return self._swept_at >= moment and not self._unreferenced

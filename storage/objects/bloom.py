@@ -68,7 +68,7 @@ class ReferencedChunks:
 
 
 def chunks_estimate(buckets: Iterable[BucketFacts]) -> int:
-    return sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
+    return sum(each.kept_count + (each.size_bytes + each.old_copies.size_bytes) // CHUNK_BYTES for each in buckets)
 
 
 async def needed_by(
@@ -106,7 +106,7 @@ async def parts_of(opened: Opened, bucket: BucketFacts) -> AsyncIterator[list[tu
 
 
 async def pages_of(opened: Opened) -> AsyncGenerator[list[tuple[BucketFacts, Version]]]:
-    """Yield pages of an index's parts of incomplete uploads, and then of all its versions.
+    """Yield pages of an index's parts of incomplete uploads, and then of all its versions and old copies.
 
     Parts come first because completing an upload moves their chunks to an object: a part that is gone by the time the
     scan reaches it has become an object before the scan of objects starts. Raises as `opened`.

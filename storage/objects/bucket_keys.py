@@ -84,7 +84,7 @@ class Keyring:
     def has_all(self, bucket: BucketFacts) -> bool:
         """Return whether this node has all keys that a bucket's objects need. An index may be ahead of the ledger."""
         try:
-            newest = self._keys.generations(bucket.bucket_id)[0]
+            newest = self._keys.generations(bucket.key_id)[0]
         except MissingError:
             return False
         return all(generation <= newest for generation, _ in bucket.key_counts)
@@ -92,7 +92,7 @@ class Keyring:
     def for_decryption(self, bucket: BucketFacts, generation: int) -> BucketKey:
         """Return the key of this generation. Raises UnavailableError if this node does not have it."""
         try:
-            return BucketKey(generation, self._keys.open(bucket.bucket_id, generation))
+            return BucketKey(generation, self._keys.open(bucket.key_id, generation))
         except MissingError as error:
             raise _missing_key_error(bucket) from error
 
@@ -109,7 +109,7 @@ class Keyring:
 
     def _newest(self, bucket: BucketFacts) -> BucketKey | None:
         try:
-            return self._keys.newest(bucket.bucket_id)
+            return self._keys.newest(bucket.key_id)
         except MissingError as error:
             raise _missing_key_error(bucket) from error
 

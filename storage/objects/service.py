@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import random
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractContextManager, aclosing, suppress
 from copy import copy
 from dataclasses import replace
@@ -56,6 +56,7 @@ from storage.index.index_entries import (
 from storage.index.index_objects import Page
 from storage.index.index_rules import (
     WEIGHT_MAX,
+    is_old_copy,
     is_system_bucket,
     key_problem,
     next_version,
@@ -115,6 +116,8 @@ class Files:
         self.objects = objects
         self._uploads = uploads
         self.read_bytes = self.written_bytes = 0  # of objects, for this node's clients since its start
+        self.on_hidden: Callable[[str, float], Awaitable[None]] | None = None
+        """Is called with the id of a removed bucket whose keys stay for its old copies, and with a deadline."""
         self._opens_system_buckets = False
         self._is_local = False
 
@@ -211,17 +214,26 @@ class Files:
         await self.change(name, SetQuota(name, quota_bytes), deadline)
 
     async def remove_bucket(self, name: str, *, deadline: float) -> None:
-        """Delete a bucket. Raises ConflictError unless it is empty."""
-        removed = await self.change(name, RemoveBucket(name), deadline)
-        with suppress(FreecloudError):  # it is gone all the same
-            await self._keys.drop(removed.detail, deadline=deadline)
+        """Delete a bucket, but not its old copies. Raises ConflictError unless it is empty."""
+        bucket = self._if_known(name)
+        unused_ids = (await self.change(name, RemoveBucket(name), deadline)).detail.split()
+        await self.drop_keys(unused_ids, deadline=deadline)
+        if bucket is not None and not unused_ids and self.on_hidden is not None:
+            with suppress(FreecloudError):  # what belongs to its id serves no later bucket, and goes with its keys
+                await self.on_hidden(bucket.bucket_id, deadline)
 
-    def buckets(self) -> list[BucketFacts]:
+    async def drop_keys(self, bucket_ids: Iterable[str], *, deadline: float) -> None:
+        """Delete the keys of buckets that an entry has just deleted."""
+        for bucket_id in bucket_ids:
+            with suppress(FreecloudError):  # the bucket is gone all the same
+                await self._keys.drop(bucket_id, deadline=deadline)
+
+    def buckets(self, *, or_removed: bool = False) -> list[BucketFacts]:
         """Return all buckets by name, system buckets too. Raises UnavailableError while any index is being fetched."""
         found: list[BucketFacts] = []
         for opened in self.indexes.each():
             with opened() as index:
-                found += index.buckets()
+                found += index.buckets(or_removed=or_removed)
         return sorted(found, key=lambda bucket: bucket.name)
 
     def bucket(self, name: str) -> BucketFacts:
@@ -442,7 +454,7 @@ class Files:
         old = self.keyring.for_decryption(bucket, stored.content.generation)
 
         def make_change(content: Content) -> Change:
-            if bucket.settings.versioning is Versioning.NEVER:
+            if bucket.settings.versioning is Versioning.NEVER and not is_old_copy(number):
                 return ReencryptObject(bucket_name, bucket.bucket_id, stored.key, stored.content, content)
             return ReencryptVersion(bucket_name, bucket.bucket_id, stored.key, number, stored.content, content)
 
@@ -601,7 +613,7 @@ class Files:
         """
         if is_fresh:
             await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
-        return await needed_by(self.buckets(), self.indexes.each(), self.chunks_of)
+        return await needed_by(self.buckets(or_removed=True), self.indexes.each(), self.chunks_of)
 
     async def chunks_allowing_one_copy(self) -> ReferencedChunks:
         """Estimate the chunks of the buckets that allow one copy. Raises if a list of chunks cannot be read."""

@@ -14,7 +14,7 @@ from storage.index.index_entries import (
     Versioning,
     VersionRecord,
 )
-from storage.index.index_rules import no_version, number_of, was_removed
+from storage.index.index_rules import is_old_copy, no_version, number_of, old_copy_number, was_removed
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.service import Files
 
@@ -24,7 +24,10 @@ SEE = "see `freecloud storage versions`"
 
 
 class Versions:
-    """The operations on object versions. They raise MissingError for an unknown bucket, object or version."""
+    """The operations on object versions. They raise MissingError for an unknown bucket, object or version.
+
+    They take the ids of old copies too, which S3 and share links must refuse first.
+    """
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -33,18 +36,23 @@ class Versions:
         """Turn versioning on or off for a bucket. Existing old versions stay."""
         await self._change(bucket_name, SetVersioning(bucket_name, Versioning.ON if on else Versioning.OFF), deadline)
 
-    def page(self, bucket_name: str, *, prefix: str, after: str, limit: int) -> tuple[list[Version], str]:
+    def page(
+        self, bucket_name: str, *, prefix: str, after: str, limit: int, with_old_copies: bool = False
+    ) -> tuple[list[Version], str]:
         """Return one page of a bucket's versions (see `IndexTables.versions`), and the cursor of the next.
 
         Raises:
             UsageError: `after` is not a valid cursor.
         """
         number, slash, key = after.partition("/")
-        if after and not (slash and number.isascii() and number.isdigit() and len(number) < NUMBER_DIGITS):
+        is_number = number.isascii() and number.removeprefix("-").isdigit() and len(number) < NUMBER_DIGITS
+        if after and not (slash and is_number and (int(number) >= 0 or is_old_copy(int(number)))):
             raise UsageError("invalid pagination cursor", why=f"{after[:100]!r} was not returned by a previous page")
-        bucket, limit = self._files.bucket(bucket_name), min(limit, KEYS_MAX)
+        limit = min(limit, KEYS_MAX)
         with self._files.index(bucket_name) as index:
-            found = index.versions(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
+            bucket = index.bucket(bucket_name, or_removed=with_old_copies) or index.known_bucket(bucket_name)
+            listing = index.kept_versions if with_old_copies else index.versions
+            found = listing(bucket, prefix=prefix, after=(key, int(number or 0)), limit=limit)
         last = found[-1] if len(found) == limit else None
         return found, "" if last is None else f"{last.number}/{last.record.key}"
 
@@ -60,7 +68,7 @@ class Versions:
         return record
 
     async def restore(self, bucket_name: str, key: str, name: str, *, deadline: float) -> None:
-        """Make an old version current without copying data. The current one is kept if versioning is on.
+        """Make an old version current without copying data. The current one is kept, as a version or an old copy.
 
         Raises:
             UsageError: The version is a delete marker.
@@ -77,11 +85,11 @@ class Versions:
     def _find(self, bucket_name: str, key: str, name: str) -> tuple[VersionRecord, int]:
         bucket = self._files.bucket(bucket_name)
         try:
-            number = number_of(name)
+            number = old_copy_number(name) or number_of(name)
         except ValueError as error:
             raise UsageError(f"invalid version id {name[:100]!r}", hint=SEE) from error
         with self._files.index(bucket_name) as index:
-            found = index.find_version(bucket, key, number)
+            found = index.find_kept(bucket, key, number)
         if found is None:
             raise error_of(no_version(key, bucket_name))
         return found

@@ -80,6 +80,11 @@ class Room:
                 return kind
         return None
 
+    def lacking_bytes(self) -> int:
+        """Return how much more room this node needs to take all kinds of copies."""
+        room_bytes, step_bytes = self._steps()
+        return max(0, _TAKEN_ABOVE_STEPS[CopyKind.THIRD] * step_bytes + CIPHERTEXT_BYTES_MAX - room_bytes)
+
     def takes(self, kind: CopyKind) -> bool:
         return not kind.is_covered_by(self.refused())
 

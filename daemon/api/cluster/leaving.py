@@ -398,9 +398,7 @@ def _check_partitions(services: Services, member: Member, *, is_index_current: b
         RefusedError: Some files would have too few copies.
     """
     table = services.ledger.state.layout.table
-    is_empty = is_index_current and not any(
-        bucket.objects or bucket.old_versions for bucket in services.files.buckets()
-    )
+    is_empty = is_index_current and not any(bucket.kept_count for bucket in services.files.buckets(or_removed=True))
     if table is None or is_empty:
         return frozenset()
     state = services.ledger.state

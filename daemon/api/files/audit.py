@@ -14,7 +14,7 @@ from daemon.files.room import room_warnings
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import UsageError
-from storage.index.index_rules import version_name
+from storage.index.index_rules import is_old_copy, version_name
 from storage.maintenance.audit import Count
 from storage.objects.bloom import PART
 
@@ -71,7 +71,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
             {
                 "bucket": bucket,
                 "key": key,
-                "version": None if number < 0 else version_name(number),
+                "version": version_name(number) if number >= 0 or is_old_copy(number) else None,
                 "is_upload": number == PART,
             }
             for bucket, key, number in (count.named if done else ())
@@ -85,6 +85,7 @@ def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
 
 def status_warnings(services: Services) -> Iterator[str]:
     yield from services.files.warnings()
+    yield from services.old_copy_release.warnings()
     yield from room_warnings(services)
     if lost := services.replica_audit.lost:
         yield f"objects unreadable at the last check: {lost}; see `freecloud storage check`"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 from math import ceil
 from typing import Any, Literal
 
@@ -23,6 +24,7 @@ from daemon.documents.files import (
     FilesStatus,
     HolderState,
     ObjectPage,
+    OldCopies,
     PartTimeCopies,
     Rekeying,
 )
@@ -33,6 +35,7 @@ from daemon.web.validation import check, schema
 from mesh.errors import MissingError, UsageError
 from mesh.levels import GATE
 from mesh.names import NodeId
+from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import ChangeBucket, Expiry, Versioning
 from storage.index.index_expiry import expiry_problem, with_rule
 from storage.index.index_rules import is_system_bucket
@@ -53,9 +56,16 @@ LIST = schema(
 )
 
 NAMED = schema((), name="string")
+REMOVE = schema((), old_versions="boolean")
 MAKE = schema((), quota_bytes="integer")
 SETTINGS = schema(
-    (), quota_bytes="integer", versioning="string", expiry="object[]", expiry_rule="object", min_copies="integer"
+    (),
+    quota_bytes="integer",
+    versioning="string",
+    expiry="object[]",
+    expiry_rule="object",
+    min_copies="integer",
+    keeps_old_copies="boolean",
 )
 EXPIRY = schema((), prefix="string", after_s="integer", old_after_s="integer", old_kept="integer", paused="boolean")
 SETTINGS["properties"]["expiry"]["items"] = EXPIRY
@@ -87,11 +97,8 @@ async def list_buckets(call: Call) -> Buckets:
     """All, or the one that is named, if there is one: no other group is woken or waited for then."""
     files, name = call.services.files, call.query("name")
     stale = await _refresh(call, name)
-    try:
-        found = [files.bucket(name)] if name else files.indexes.available_buckets()
-    except MissingError:
-        found = []
-    found = [bucket for bucket in found if not is_system_bucket(bucket.name)]
+    listed = _named(call.services, name) if name else files.indexes.available_buckets(or_removed=True)
+    found = [bucket for bucket in listed if not is_system_bucket(bucket.name) and not bucket.removed_ms]
     return {
         "buckets": [
             {
@@ -110,11 +117,34 @@ async def list_buckets(call: Call) -> Buckets:
                 "min_copies": bucket.min_copies,
                 "public": call.services.cdn.access(bucket.bucket_id)[0],
                 "website": call.services.cdn.access(bucket.bucket_id)[1],
+                "old_copies": _old_copies_document(bucket),
             }
             for bucket, (uploads, upload_bytes) in zip(found, map(files.incomplete_uploads, found), strict=True)
         ],
+        "removed": [
+            {"name": bucket.name, "removed_at": when(bucket.removed_ms), "old_copies": _old_copies_document(bucket)}
+            for bucket in listed
+            if bucket.removed_ms and bucket.old_copies.count
+        ],
         "stale_groups": stale,
         "unavailable_groups": [] if name else files.indexes.unavailable(),
+    }
+
+
+def _named(services: Services, name: str) -> list[BucketFacts]:
+    with suppress(MissingError), services.files.index(name) as index:
+        if (bucket := index.bucket(name, or_removed=True)) is not None:
+            return [bucket]
+    return []
+
+
+def _old_copies_document(bucket: BucketFacts) -> OldCopies:
+    kept = bucket.old_copies
+    return {
+        "enabled": kept.is_on,
+        "count": kept.count,
+        "size_bytes": kept.size_bytes,
+        "dropped_early_at": when(kept.dropped_early_ms) if kept.dropped_early_ms else None,
     }
 
 
@@ -145,6 +175,7 @@ async def change_bucket(call: Call) -> BucketChanged:
         None if expiry is None else tuple(map(_expiry_of, expiry)),
         None if rule is None else _expiry_of(rule),
         wanted.get("min_copies"),
+        wanted.get("keeps_old_copies"),
     )
     if change.min_copies not in (None, 1, 2):
         raise UsageError(f"min_copies must be 1 or 2, not {change.min_copies}")
@@ -156,7 +187,7 @@ async def change_bucket(call: Call) -> BucketChanged:
         call.principal.require("admin")
         await set_min_copies(services.files, name, change.min_copies, deadline=change_deadline(services))
         return {"name": name}
-    if not GATE.allows(31) and change.min_copies is None:
+    if not GATE.allows(31) and change.min_copies is None and change.keeps_old_copies is None:
         await _change_one_by_one(services, change)
         return {"name": name}
     await services.files.change(name, change, change_deadline(services))
@@ -201,6 +232,10 @@ async def remove_bucket(call: Call) -> BucketChanged:
     name = call.path("bucket")
     refuse_conditions(call.headers, "removing a bucket")
     await call.services.files.refresh(name)
+    if call.is_set("old_versions"):
+        from storage.objects.old_copies import OldCopyRemoval
+
+        await OldCopyRemoval(call.services.files, call.services.files.bucket(name)).delete_old_versions()
     await call.services.files.remove_bucket(name, deadline=change_deadline(call.services))
     return {"name": name}
 
@@ -338,7 +373,7 @@ OPERATIONS = (
         BucketChanged,
         SETTINGS,
     ),
-    Operation("DELETE", BUCKET, "data", "Remove an empty bucket", remove_bucket, BucketChanged),
+    Operation("DELETE", BUCKET, "data", "Remove an empty bucket", remove_bucket, BucketChanged, query=REMOVE),
     Operation("GET", BUCKET, "data", "List the objects in a bucket", list_objects, ObjectPage, query=LIST),
     *objects.OPERATIONS,
 )

@@ -25,7 +25,7 @@ from daemon.web.auth import LIFE_MS_MAX
 from mesh.errors import MissingError, RefusedError, UnavailableError, UsageError
 from mesh.levels import GATE
 from storage.index.index_entries import EndShare, ShareLink, StoredObject
-from storage.index.index_rules import is_system_bucket
+from storage.index.index_rules import is_system_bucket, old_copy_number
 from storage.objects.shares import STORED_LEVEL, ShareLinks, hash_of
 
 UNLISTED = "unlisted"
@@ -74,6 +74,8 @@ async def _check_caller_remains(call: Call) -> None:
 
 
 def _find(services: Services, bucket: str, key: str, version: str | None) -> StoredObject:
+    if version is not None and old_copy_number(version) is not None:
+        raise UsageError("an old copy cannot be shared", hint="restore it first", code="share.old-copy")
     return services.files.find(bucket, key) if version is None else services.versions.find(bucket, key, version)
 
 

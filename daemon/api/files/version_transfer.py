@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import AsyncIterable, AsyncIterator
+from dataclasses import replace
 from typing import Any
 
 import trio
@@ -23,7 +24,7 @@ from mesh.errors import FreecloudError, UsageError
 from storage.chunks.chunks import Plain
 from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
-from storage.index.index_entries import Content, Fields, ImportVersion, StoredObject, Version
+from storage.index.index_entries import Content, Fields, ImportVersion, StoredObject, Version, Versioning
 from storage.index.index_imports import IMPORTED
 from storage.index.index_rules import is_null_version, version_name
 from storage.objects.bucket_keys import BucketKey
@@ -67,11 +68,13 @@ async def export_page(call: Call) -> ExportPage:
     found, after = call.services.versions.page(
         name, prefix=call.query("prefix"), after=call.query("after"), limit=limit
     )
+    is_unversioned = files.bucket(name).settings.versioning is Versioning.NEVER
     page: list[ExportedVersion] = []
     inline_bytes, until = 0, trio.current_time() + PAGE_S
     for version in found:
         content = await _small_content(files, name, version)
-        page.append(_document(version, content))
+        # An imported number other than 0 would give the bucket versions.
+        page.append(_document(replace(version, number=0) if is_unversioned else version, content))
         inline_bytes += len(content or b"")
         if inline_bytes >= PAGE_BYTES or trio.current_time() >= until:
             return {"versions": page, "after": f"{version.number}/{version.record.key}"}

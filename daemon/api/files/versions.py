@@ -1,4 +1,4 @@
-"""Routes that list, restore, export and import object versions. The object download route serves their content."""
+"""Routes for object versions and old copies. The object download route serves their content."""
 
 from __future__ import annotations
 
@@ -9,7 +9,15 @@ from daemon.api.files.buckets import limit_of
 from daemon.api.operations import ARCHIVE, Call, LazyHandler, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
+from daemon.documents.files import (
+    ExportPage,
+    ObjectRestored,
+    ObjectVersion,
+    OldCopiesProgress,
+    VersionImported,
+    VersionPage,
+)
+from daemon.web.answers import LINES
 from daemon.web.validation import schema
 from storage.index.index_entries import StoredObject, Version
 from storage.index.index_rules import version_name
@@ -21,20 +29,26 @@ BACKUP = "/v1/backup/files/{bucket}"
 LIST = schema((), prefix="string", after="string", limit="integer")
 LIST_VERSIONS = schema((), prefix="string", after="string", limit="integer", stale="boolean")
 RESTORE = schema(("key", "version"), key="string", version="string")
+RESTORE_FILES = schema(("path",), path="string", since_s="integer", dry_run="boolean")
+PURGE = schema(("path",), path="string", dry_run="boolean")
+for _body in (RESTORE_FILES, PURGE):
+    _body["properties"]["path"]["description"] = "A key, a folder, or / for the whole bucket"
+RESTORE_FILES["properties"]["since_s"]["description"] = "Undo the deletions and replacements of so many past seconds"
 
 
 async def list_versions(call: Call) -> VersionPage:
     limit = limit_of(call)
     await call.refresh_bucket(call.path("bucket"))
     found, after = call.services.versions.page(
-        call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit
+        call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit, with_old_copies=True
     )
-    return {"versions": [_document(each) for each in found], "after": after}
+    listed = [each for each in found if each.old_copy is None or isinstance(each.record, StoredObject)]
+    return {"versions": [_document(each) for each in listed], "after": after}
 
 
 def _document(version: Version) -> ObjectVersion:
     stored = version.record if isinstance(version.record, StoredObject) else None
-    return {
+    document: ObjectVersion = {
         "key": version.record.key,
         "version": version_name(version.number),
         "is_newest": version.is_newest,
@@ -42,6 +56,13 @@ def _document(version: Version) -> ObjectVersion:
         "etag": None if stored is None else stored.etag,
         "modified_at": when(version.record.modified_ms),
     }
+    if copy := version.old_copy:
+        document["old_copy"] = {
+            "cause": copy.cause.value,
+            "ended_at": when(copy.ended_ms),
+            "kept_until": when(copy.until_ms),
+        }
+    return document
 
 
 async def restore_version(call: Call) -> ObjectRestored:
@@ -54,6 +75,7 @@ async def restore_version(call: Call) -> ObjectRestored:
 
 
 _transfer = partial(LazyHandler, "daemon.api.files.version_transfer")
+_old_copies = partial(LazyHandler, "daemon.api.files.old_copies")
 
 OPERATIONS = (
     Operation(
@@ -70,7 +92,7 @@ OPERATIONS = (
         adds_data=True,
     ),
     Operation(
-        "GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST_VERSIONS
+        "GET", PLACE, "data", "List a bucket's versions and old copies", list_versions, VersionPage, query=LIST_VERSIONS
     ),
     Operation(
         "POST",
@@ -81,5 +103,26 @@ OPERATIONS = (
         ObjectRestored,
         RESTORE,
         adds=True,
+    ),
+    Operation(
+        "POST",
+        "/v1/old-copies/{bucket}/restore",
+        "data",
+        "Restore a file, a folder or a removed bucket",
+        _old_copies("restore"),
+        OldCopiesProgress,
+        RESTORE_FILES,
+        media_type=LINES,
+        adds=True,
+    ),
+    Operation(
+        "POST",
+        "/v1/old-copies/{bucket}/purge",
+        "data",
+        "Permanently delete old copies",
+        _old_copies("purge"),
+        OldCopiesProgress,
+        PURGE,
+        media_type=LINES,
     ),
 )

@@ -58,7 +58,9 @@ async def find_incomplete_files(services: Services) -> IncompleteFiles:
         async for page in pages_of(opened):
             for bucket, version in page:
                 stored = version.record
-                if not isinstance(stored, StoredObject) or await has_chunks(services, bucket, stored):
+                if version.old_copy or not isinstance(stored, StoredObject):
+                    continue
+                if await has_chunks(services, bucket, stored):
                     continue
                 if bucket.name in SYSTEM_BUCKETS:
                     found.has_system_objects = True

@@ -13,7 +13,7 @@ from daemon.deploys.removed import PREFIX
 from daemon.deploys.removed.holdings import Inventory
 from daemon.deploys.removed.records import RemovedApp, keyed_buckets, read_removed, recorded_names
 from daemon.deploys.removed.tables import read_app_tables
-from mesh.errors import DamagedError
+from mesh.errors import DamagedError, MissingError
 
 logger = logging.getLogger(__name__)
 
@@ -42,20 +42,22 @@ async def take_inventory(services: AppComponents, previewed: Collection[RemovedA
 
 
 async def _filled_buckets(services: AppComponents, names: Collection[str]) -> Mapping[str, list[str]]:
-    """Return those of these buckets that have files, each with the users' access keys that name it."""
+    """Return those of these buckets that have files or old copies, each with the users' access keys that name it."""
     if not names:
         return {}
     from daemon.files.s3 import USER_KEY
     from daemon.files.s3.keys import KeyStore
-    from daemon.files.s3.management import has_bucket
+    from storage.objects.old_copies import find_bucket
 
     store, filled = KeyStore(services.ledger, services.keys), {}
     keys = [store.read(record) for record in store.records() if record.name.startswith(USER_KEY)]
     for name in sorted(names):
-        if not await has_bucket(services.files, name):
+        await services.files.refresh(name)
+        try:
+            bucket = find_bucket(services.files, name)
+        except MissingError:
             continue
-        bucket = services.files.bucket(name)
-        if bucket.objects or bucket.old_versions:
+        if bucket.kept_count:
             filled[name] = [f"the access key {key.access_key_id}" for key in keys if name in (key.buckets or ())]
     return filled
 

@@ -23,6 +23,7 @@ from daemon.secrets.app_secrets import remove_app_secrets
 from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.failures import sole_error
 from storage.index.index_entries import DeleteVersion, Version
+from storage.objects.old_copies import OldCopyRemoval, find_bucket
 from storage.objects.versions import Versions
 
 IN_USE_S = 120.0
@@ -143,6 +144,12 @@ async def _delete_bucket(services: AppComponents, app: str, bucket: str) -> None
     async def delete(version: Version) -> None:
         await files.change(bucket, DeleteVersion(bucket, version.record.key, version.number), change_deadline(services))
 
+    await files.refresh(bucket)
+    _require_removed(services, app)
+    facts = find_bucket(files, bucket)
+    await OldCopyRemoval(files, facts).purge()
+    if facts.removed_ms:
+        return
     while True:
         await files.refresh(bucket)
         _require_removed(services, app)

@@ -43,7 +43,7 @@ CHANGES_OF_ONE_KEY = (
 
 def changed_keys(change: entries.Change) -> Iterable[str]:
     """List the objects whose public content or headers a change of the index may alter."""
-    if isinstance(change, entries.Expire):
+    if isinstance(change, entries.Expire | entries.RestoreObjects):
         return {key for key, _ in change.versions}
     if isinstance(change, entries.ChangeUpload):
         entry: object = UPLOADS.decode(change.entry)

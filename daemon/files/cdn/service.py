@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from consensus.ledger.ledger_entries import RemoveSecret
 from daemon.cluster.core import NodeCore
 from daemon.files.cdn.messages import COUNTS, PREFIX, Counts
 from mesh.rpc.server import Caller, RpcServer
@@ -21,6 +22,13 @@ class Cdn:
         self._directory: Directory | None = None
         self._purger: Purger | None = None
         server.register(COUNTS, self._counts)
+        files.on_hidden = self._forget
+
+    async def _forget(self, bucket_id: str, deadline: float) -> None:
+        """Delete the settings of a removed bucket at once. They would otherwise stay as long as its old copies."""
+        await self._core.ledger.read_barrier(deadline=deadline)
+        if PREFIX + bucket_id in self._core.ledger.state.secrets:
+            await self._core.ledger.propose(RemoveSecret(PREFIX + bucket_id), deadline=deadline)
 
     async def run(self) -> None:
         core = self._core

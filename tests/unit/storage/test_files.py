@@ -11,6 +11,7 @@ import trio
 import trio.testing
 
 from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_facts import Context
 from mesh.errors import (
     ConflictError,
     DeadlineError,
@@ -21,8 +22,9 @@ from mesh.errors import (
     OutcomeUnknown,
     UnavailableError,
 )
+from mesh.names import NodeId
 from storage.chunks.chunks import CHUNK_BYTES
-from storage.index.index_entries import FILES, DeleteObject
+from storage.index.index_entries import FILES, DeleteObject, StartHistory
 from storage.index.index_tables import open_index
 from storage.objects.incoming import Upload
 from storage.objects.service import UPLOAD_S_MAX, Files
@@ -42,8 +44,10 @@ async def ignore(piece: bytes) -> None:
 async def test_a_bucket_that_may_have_been_made_keeps_its_key(tmp_path: Path) -> None:
     """Others find it, and store what only this key opens, before this node hears of it."""
     files, ledger, keys = fake_files(tmp_path)
-    ledger.fails = OutcomeUnknown("the answer was lost")
     ledger.part = open_index(tmp_path / "behind", bytes(32))  # this node's copy is behind
+    for part in (ledger.index, ledger.part):
+        part.run(FILES.encode(StartHistory()), Context(1, 1, 1, NodeId("a")))
+    ledger.applied, ledger.fails = 1, OutcomeUnknown("the answer was lost")
     with pytest.raises(OutcomeUnknown):
         await files.make_bucket("photos", deadline=1)
     ledger.part = ledger.index

@@ -114,7 +114,7 @@ class Late(RuleBasedStateMachine):
 
     @rule()
     def forget(self) -> None:
-        facts: Any = SimpleNamespace(bucket_id=ID, key_counts=self.key_counts)
+        facts: Any = SimpleNamespace(key_id=ID, key_counts=self.key_counts)
         if needless := self.rekey._unused_generations(facts):
             trio.run(lambda: self.keys.forget(ID, needless, deadline=inf))
 

@@ -228,11 +228,11 @@ async def test_one_scan_is_followed_by_the_changes_alone(tmp_path: Path, monkeyp
     monkeypatch.setattr(mirror_module, "pages_of", scans := Mock(wraps=mirror_module.pages_of))
     async with pair_in(tmp_path) as pair:
         names = await pair.put("old", CHUNK_BYTES + 1)
-        assert await pair.report() == Mirrored(2, 1000, 0, False)
+        assert await pair.report() == Mirrored(3, 1000, 0, False)
         scans.reset_mock()
-        await pair.put("replaced")
+        names += await pair.put("replaced")  # it becomes an old copy
         names += await pair.put("replaced")
-        assert await pair.report() == Mirrored(4, 1000, 0, False)
+        assert await pair.report() == Mirrored(5, 1000, 0, False)
         assert (sorted(pair.laptop.chunk_store.names()), scans.call_count) == (sorted(names), 0)
         pair.mirror._ledger.read_barrier = idle = pair.mirror._ledger.propose = AsyncMock()
         await pair.mirror.round()
@@ -270,7 +270,7 @@ async def test_an_index_that_arrives_as_a_file_is_scanned(tmp_path: Path) -> Non
         with closing(source.copier()()) as copy, closing(behind.receive()) as received:
             received.write(copy.read(0, copy.size_bytes))
             behind.prepare(received)()
-        assert (await pair.report(), pair.laptop.holds(name)) == (Mirrored(2, 1000, 0, False), True)
+        assert (await pair.report(), pair.laptop.holds(name)) == (Mirrored(3, 1000, 0, False), True)
 
 
 @pytest.mark.usefixtures("eager")
@@ -290,13 +290,13 @@ async def test_a_full_disk_and_a_lost_chunk_are_reported_and_tried_again(tmp_pat
         await pair.report()
         pair.has_room.return_value = False
         (kept,), (lost,) = await pair.put("kept"), await pair.put("lost")
-        assert await pair.report() == Mirrored(3, 1000, 2, True)
+        assert await pair.report() == Mirrored(4, 1000, 2, True)
         pair.has_room.return_value = True
         pair.server.chunk_store.delete(lost)
         pair.mirror.retry()
         await pair.files.set_quota("books", 0, deadline=inf)
-        assert await pair.report() == Mirrored(4, 1000, 1, False)
-        await pair.files.delete("books", "lost", deadline=inf)
+        assert await pair.report() == Mirrored(5, 1000, 1, False)
+        await Versions(pair.files).remove("books", "lost", "null", deadline=inf)
         pair.mirror.retry()
         assert (await pair.report()).missing == 0
         assert pair.laptop.holds(kept)
@@ -318,7 +318,7 @@ async def test_repair_returns_only_what_the_index_needs_and_keeps_the_copies(tmp
         (needed,), (collected,) = await pair.put("needed"), await pair.put("collected")
         await pair.mirror.round()
         await pair.laptop.repair_worker.sweep()
-        await pair.files.delete("books", "collected", deadline=inf)
+        await Versions(pair.files).remove("books", "collected", "null", deadline=inf)
         for name in (needed, collected):
             pair.server.chunk_store.delete(name)
         await pair.laptop.repair_worker.repair()

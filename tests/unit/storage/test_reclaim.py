@@ -33,7 +33,7 @@ class Index(Needed):
 
     def __init__(self):
         super().__init__()
-        self.indexes = SimpleNamespace(available_buckets=lambda: sorted(self.names))
+        self.indexes = SimpleNamespace(available_buckets=lambda or_removed: sorted(self.names))
         self.scans = 0
 
     async def needed_chunks(self, *, is_fresh=True):
@@ -68,7 +68,7 @@ async def test_a_short_disk_frees_a_removed_file_and_then_stops_scanning(tmp_pat
 
 
 async def test_an_index_that_cannot_be_opened_on_a_full_disk_only_delays_the_sweep(tmp_path):
-    def fail():
+    def fail(or_removed):
         raise NoSpace("the disk is full")
 
     async with node(tmp_path, 0) as one:

@@ -12,7 +12,7 @@ import trio
 from daemon.config.home import NameListFile
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
-from storage.index.index_entries import FIRST_KEY
+from storage.index.index_entries import FIRST_KEY, ChangeBucket
 from storage.maintenance import rekey as rekey_module
 from storage.maintenance.rekey import KEYS_MAX, Rekey
 from storage.objects.service import Files
@@ -103,6 +103,7 @@ async def test_the_oldest_key_stays_for_what_does_not_say_which_opens_it(tmp_pat
 
 async def test_a_key_that_opens_something_stays(tmp_path: Path) -> None:
     place = await made_in(tmp_path)
+    await place.files.change("photos", ChangeBucket("photos", keeps_old_copies=False), 1)
     await place.files.delete("photos", "a", deadline=1)
     await place.rekey.delete_unused_keys()
     assert list(place.keys.known.values()) == [[2, 1]]
@@ -116,6 +117,7 @@ async def test_what_somebody_changes_or_removes_meanwhile_is_his(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = await made_in(tmp_path)
+    await place.files.change("photos", ChangeBucket("photos", keeps_old_copies=False), 1)
     rewrite = place.files.objects.rewrite
 
     async def meanwhile(*args: Any, **options: Any) -> Any:

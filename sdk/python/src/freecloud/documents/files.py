@@ -16,6 +16,15 @@ class Expiry(TypedDict):
     paused: NotRequired[bool]  # True if the rule deletes nothing, as after a restore; otherwise absent
 
 
+class OldCopies(TypedDict):
+    """The deleted and replaced files that a bucket keeps for 7 days."""
+
+    enabled: bool  # Whether the bucket keeps new ones
+    count: int  # Number of old copies
+    size_bytes: int  # Their total size, which does not count toward the quota
+    dropped_early_at: str | None  # When one was last deleted early for lack of room (ISO 8601, UTC); null for never
+
+
 class Bucket(TypedDict):
     """A container for objects, with its own encryption key."""
 
@@ -34,6 +43,7 @@ class Bucket(TypedDict):
     min_copies: int  # 2, or 1 if an upload may have one copy when there is no room for two
     public: bool  # Whether anyone may read its objects
     website: bool  # Whether it is also served as a website
+    old_copies: OldCopies  # Its deleted and replaced files
 
 
 class StoredObject(TypedDict):

@@ -21,9 +21,9 @@ from cli.backup.extract_files import Wanted
 from cli.storage.paths import BUCKET
 from daemon.backup.archiving import locations, operations, postgres
 from daemon.backup.archiving.archive import Entry, Reader
-from daemon.backup.archiving.databases_session import OWNER
 from daemon.backup.archiving.sections import SECTIONS, Counts, unknown_entry
 from daemon.base.sizes import format_size
+from daemon.sql.dump.session import OWNER
 from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:

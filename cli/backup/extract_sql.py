@@ -1,6 +1,6 @@
 """A database or table of a backup, written as a script like that of `freecloud db backup`.
 
-`db restore` and psql load it, into a mesh or into PostgreSQL. The patterns here match what `databases_dump` writes:
+`db restore` and psql load it, into a mesh or into PostgreSQL. The patterns here match what `record_dump` writes:
 three `statements` entries per database, with its definitions, its owners and privileges, and what follows the rows.
 """
 
@@ -13,12 +13,12 @@ from typing import BinaryIO
 
 from cli.backup.extract_table import ABSENT, INDEX, QUALIFIED, TableSelection, function_names
 from daemon.backup.archiving.archive import Entry, Json
-from daemon.backup.archiving.databases_session import BLOCK_BYTES
 from daemon.backup.archiving.sections import Counts, not_in_backup, unknown_entry
 from daemon.sql.dump.definition_order import in_dependency_order
 from daemon.sql.dump.dumped_objects import identifier, tolerating
 from daemon.sql.dump.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
 from daemon.sql.dump.other_engines import DEFINES_TABLE, sharding_as_comment
+from daemon.sql.dump.session import BLOCK_BYTES
 from daemon.sql.dump.syntax import NAME
 from mesh.errors import MissingError
 

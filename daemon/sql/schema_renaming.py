@@ -22,17 +22,26 @@ UNION ALL SELECT typname, NULL FROM pg_catalog.pg_type WHERE typnamespace = to_r
 SEARCH_PATH = re.compile(r"^ SET search_path TO .*", re.M)
 
 
+def qualifier_pattern(schema: str, names: Iterable[str]) -> re.Pattern[str]:
+    """Match the schema in a function's text where it qualifies one of these objects. No name is quoted."""
+    objects = "|".join(re.escape(name.replace('"', '""')) for name in names)
+    # A body's strings can be SQL too. Requiring the name of an object spares other text, such as 'app_blog.org'.
+    return re.compile(rf'\b{re.escape(schema)}(?="?\s*\.\s*"?(?:{objects})(?!\w))', re.I)
+
+
+def with_search_path(definition: str, schema: str, new: str) -> str:
+    """Replace an app's schema in the search path that a function sets."""
+    item = re.compile(rf"'(?:{schema}|\$user)'")
+    return SEARCH_PATH.sub(lambda line: item.sub(f"'{new}'", line[0]), definition)
+
+
 def renaming_script(schema: str, old: str, contents: Iterable[Sequence[object]]) -> str:
     """Return the statements of one transaction that renames `schema` to `old`, given the rows of `CONTENTS`."""
     rows = list(contents)
-    names = "|".join(re.escape(str(name).replace('"', '""')) for name, _ in rows)
-    # A body's strings can be SQL too. Requiring the name of an object spares other text, such as 'app_blog.org'.
-    qualifier = re.compile(rf'\b{schema}(?="?\s*\.\s*"?(?:{names})(?!\w))', re.I)
-    path_item = re.compile(rf"'(?:{schema}|\$user)'")
-
+    qualifier = qualifier_pattern(schema, (str(name) for name, _ in rows))
     statements = ["SET LOCAL check_function_bodies = off", f"ALTER SCHEMA {schema} RENAME TO {old}"]
     for definition in (str(text) for _, text in rows if text is not None):
-        changed = SEARCH_PATH.sub(lambda line: path_item.sub(f"'{old}'", line[0]), qualifier.sub(old, definition))
+        changed = with_search_path(qualifier.sub(old, definition), schema, old)
         if changed.splitlines()[1:] != definition.splitlines()[1:]:  # the first line has the function's own name
             statements.append(changed)
     return ";\n".join(statements)

@@ -121,6 +121,9 @@ class FunctionContext(Protocol):
     def size_bytes(self, relation: int) -> int | None:
         """What a table without its indexes, or an index, takes on the disk; 0 means all databases. None: no such."""
 
+    def last_change(self, table: int) -> int:
+        """Return the index of the Raft entry that last changed a table's rows, as of the statement's snapshot."""
+
     def activities(self) -> Iterable[Activity]:
         """Of all sessions of this process, on which the others of the mesh have no say."""
 

@@ -79,7 +79,15 @@ INSTANCES = SystemRelation(
     "name name,role text,state text,host text,port int4,database text,size_bytes int8",
 )
 
-_OWN_VIEWS = {(view.schema, view.name): view for view in (OWN, INSTANCES)}
+CHANGES = SystemRelation(
+    "pg_catalog",
+    "freecloud_changes",
+    16020,
+    "v",
+    "datname name,relid oid,rows_entry int8,definition_entry int8,catalog_entry int8",
+)
+
+_OWN_VIEWS = {(view.schema, view.name): view for view in (OWN, INSTANCES, CHANGES)}
 
 
 @lru_cache(maxsize=16)

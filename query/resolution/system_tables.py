@@ -18,7 +18,7 @@ OF_A_SEQUENCE = (Output("last_value", INT8), Output("log_cnt", INT8), Output("is
 """What a sequence has when it is read like a table."""
 
 
-YIELDING_VIEWS = frozenset(("db_instances",))
+YIELDING_VIEWS = frozenset(("db_instances", "freecloud_changes"))
 """System views without a reserved prefix. A user's relation of the same name comes first, so that it keeps working."""
 
 

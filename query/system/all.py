@@ -19,6 +19,7 @@ FAMILIES: dict[str, str] = {
     "query.system.locks": "pg_locks",
     "query.system.time_zones": "pg_timezone_names pg_timezone_abbrevs",
     "query.system.routines": "pg_language routines parameters routine_privileges",
+    "query.system.changes": "freecloud_changes",
     "query.system.instances": "db_instances",
     "query.system.dependencies": "pg_depend pg_rewrite",
     "query.system.roles": "pg_authid pg_auth_members pg_roles pg_shadow pg_user pg_group pg_db_role_setting",

@@ -14,11 +14,12 @@ from typing import Any, cast
 import pytest
 import trio
 
-from daemon.backup.archiving import databases, databases_dump, databases_session
+from daemon.backup.archiving import databases
 from daemon.backup.archiving.archive import Entry, SectionWriter
 from daemon.backup.archiving.sections import Context
 from daemon.config.home import Home
-from daemon.sql.dump import row_batches
+from daemon.sql.dump import record_dump, row_batches
+from daemon.sql.dump.session import Session
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import ConflictError, FailedError, FreecloudError, UpgradeNeeded
 from query.errors import SqlError
@@ -285,16 +286,16 @@ def test_changes_during_a_backup_are_not_seen(source: Engine, target: Engine) ->
 def test_a_lost_snapshot_is_taken_again(source: Engine, target: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(databases, "RETRY_PAUSE_S", 0)
     source.run("CREATE TABLE a AS SELECT 1 AS n; CREATE TABLE b AS SELECT 1 AS n")
-    failures, rows = [1], databases_session.Session.rows
+    failures, rows = [1], Session.rows
 
-    def failing(session: databases_session.Session, text: str) -> Iterator[tuple[str | None, ...]]:
+    def failing(session: Session, text: str) -> Iterator[tuple[str | None, ...]]:
         if text.endswith("FROM public.b") and failures:
             failures.pop()
             source.run("UPDATE a SET n = n + 1; UPDATE b SET n = n + 1")
             raise SqlError("40001", "snapshot too old")
         return rows(session, text)
 
-    monkeypatch.setattr(databases_session.Session, "rows", failing)
+    monkeypatch.setattr(Session, "rows", failing)
     target.restore(source.save())
     assert target.run("SELECT * FROM a, b") == [("2", "2")]
     failures += [1] * databases.ATTEMPTS
@@ -304,14 +305,14 @@ def test_a_lost_snapshot_is_taken_again(source: Engine, target: Engine, monkeypa
 
 def test_large_rows_are_read_apart(source: Engine, target: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("LARGE_ROW_BYTES", 50), ("LARGE_ROWS_LISTED", 7), ("LARGE_BATCH_BYTES", 300)):
-        monkeypatch.setattr(databases_dump, name, value)
+        monkeypatch.setattr(record_dump, name, value)
     source.run(
         "CREATE TABLE t AS SELECT i, repeat('x', i * 7 % 90) AS a, CASE WHEN i % 3 = 0 THEN to_jsonb(repeat('y', i))"
         " END AS b FROM generate_series(1, 60) i; ALTER SCHEMA public RENAME TO s"
     )
     target.restore(source.save())
     assert target.run("SELECT * FROM s.t ORDER BY i") == source.run("SELECT * FROM s.t ORDER BY i")
-    assert target.run(databases_dump.HAS_PUBLIC) == []
+    assert target.run(record_dump.HAS_PUBLIC) == []
 
 
 def test_a_column_may_call_a_function_that_needs_a_table_or_another_function(source: Engine, target: Engine) -> None:

@@ -2,18 +2,9 @@
 
 Its entries, in order:
 
-    roles        {roles}: those that are new or changed; see `databases_roles`
-    database     {name, attached}: begins a database; a second one of the same name replaces the first
-    statements   the body has one SQL statement per line, as a JSON string
-    grant        {grantor, sql}: a GRANT that a role other than the owner has made
-    rows         {table, columns, owner}: the body is in the text format of COPY
-    refresh      {view, owner}: computes a materialized view
-    check        {table, name, owner}: validates a check
-    foreign_key  {table, name, owner}: validates a foreign key
-    end          ends the database
+    roles        {roles}: those that are new or changed; see `daemon.sql.dump.roles`
+    database     and the other records of each database; see `daemon.sql.dump.records`
     pins         {pins}: the nodes or servers that store each pinned shard
-
-Roles and databases have their plain names. Other names are written as in SQL.
 """
 
 from __future__ import annotations
@@ -25,13 +16,14 @@ from contextlib import closing
 from itertools import count
 
 from daemon.backup.archiving.archive import Entry, SectionWriter
-from daemon.backup.archiving.databases_dump import DatabaseDump
-from daemon.backup.archiving.databases_load import DatabaseLoad
-from daemon.backup.archiving.databases_roles import Role, create_roles, finish_roles, read_roles
-from daemon.backup.archiving.databases_session import OWNER, Session, explained, sqlstate
 from daemon.backup.archiving.postgres_api import managed_databases
 from daemon.backup.archiving.sections import Context, Counts, unknown_entry
 from daemon.sql.dump.dumped_objects import OWN_SCHEMAS
+from daemon.sql.dump.record_dump import DatabaseDump
+from daemon.sql.dump.record_load import DatabaseLoad
+from daemon.sql.dump.records import CONTENT_KINDS
+from daemon.sql.dump.roles import Role, create_roles, finish_roles, read_roles
+from daemon.sql.dump.session import BUSY, LOST_SNAPSHOT, NO_DATABASE, OWNER, Session, explained, sqlstate
 from mesh.errors import ConflictError, FreecloudError
 
 FIRST_DATABASES = (OWNER, "postgres")
@@ -53,11 +45,6 @@ LIMIT 1"""  # noqa: S608
 
 ATTEMPTS = 3
 RETRY_PAUSE_S = 2.0
-LOST_SNAPSHOT = ("40001", "57P03")
-"""The holders of a sharded table have moved on, or a leader or holder was absent."""
-
-NO_DATABASE = "3D000"
-BUSY = "writers changed more sharded rows than the buffer holds while they were read; try again at a quieter time"
 
 SHARDS_S = 60.0
 """Covers the wait for a silent holder of shards and for a leader."""
@@ -154,13 +141,15 @@ def restore(entries: Iterator[Entry], context: Context) -> None:
                     load.close()
                 name = entry.header["name"]
                 load = DatabaseLoad(name, roles, context)
-                load.begin(is_attached=entry.header["attached"], is_repeated=context.resuming or name in begun)
+                load.begin(
+                    context.home, is_attached=entry.header["attached"], is_repeated=context.resuming or name in begun
+                )
                 begun.add(name)
             elif entry.kind == "pins":
                 for name, holders in entry.header["pins"].items():
                     again = f"pin it again with `freecloud db shards pin {name} --on HOLDER,...`"
                     context.warn(f"the shard {name} is no longer pinned to {', '.join(holders)}; {again}")
-            elif load is not None:
+            elif load is not None and entry.kind in CONTENT_KINDS:
                 load.apply(entry)
             else:
                 raise unknown_entry(entry)

@@ -138,6 +138,9 @@ class FunctionServices:
     def size_bytes(self, relation: int) -> int | None:
         return sizes.size_bytes(self._state, relation)
 
+    def last_change(self, table: int) -> int:
+        return self._state.connection.changed_by(table)
+
     def pause(self, seconds: float) -> None:
         self._state.tools.runner.pause(seconds)
 

@@ -17,7 +17,6 @@ import pytest
 
 from daemon.backup.archiving import catalog, leases, marked
 from daemon.backup.archiving.archive import IteratorReader, Reader, Writer
-from daemon.backup.archiving.databases_session import explained
 from daemon.backup.archiving.leases import Lease
 from daemon.backup.archiving.locations import Folder
 from daemon.backup.archiving.marked import MARK, MarkedSource
@@ -26,6 +25,7 @@ from daemon.backup.schedule import child, problems, timing, trial
 from daemon.backup.schedule.child import scheduled_name
 from daemon.backup.schedule.records import Record, Schedule, Success, Verification, decode, encode
 from daemon.config.limits import NodeLimits
+from daemon.sql.dump.session import explained
 from mesh.errors import ConflictError, DamagedError, FailedError, UsageError
 from query.errors import SqlError
 from scheduler.volumes.tools.worker import restic as volume_restic

@@ -1,4 +1,4 @@
-"""One SQL database, loaded from the entries of a backup in many small transactions.
+"""One SQL database, loaded from its records in many small transactions.
 
 The session is a superuser's, but no other role's code gets its privileges. Triggers and checks are added after the
 rows, and COPY evaluates no default. Checks are validated, and materialized views computed, as their owners. Until the
@@ -8,18 +8,18 @@ end, every function of an ordinary role is SECURITY DEFINER, which covers genera
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 
-from daemon.backup.archiving.archive import Entry
-from daemon.backup.archiving.databases_grants import FUNCTION_NAME, as_full_access
-from daemon.backup.archiving.databases_roles import Role, search_path
-from daemon.backup.archiving.databases_session import OWNER, Session, explained, sqlstate
-from daemon.backup.archiving.sections import Context, unknown_entry
 from daemon.sql.dump import default_privileges
 from daemon.sql.dump.definition_order import in_dependency_order
 from daemon.sql.dump.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, identifier, literal
+from daemon.sql.dump.grants import FUNCTION_NAME, as_full_access
 from daemon.sql.dump.rebuilding import Rebuilder, with_shared_schemas
+from daemon.sql.dump.records import Observer, Record
+from daemon.sql.dump.roles import Role, search_path
 from daemon.sql.dump.row_batches import Batches
+from daemon.sql.dump.session import OWNER, Session, explained, sqlstate
 from daemon.sql.dump.syntax import NOT_COMPUTABLE, NOT_IMMUTABLE, partial_restore
 from mesh.errors import FreecloudError
 
@@ -43,24 +43,25 @@ OWN_FAULT = (*NOT_COMPUTABLE, "53200")
 
 
 class DatabaseLoad:
-    """Restores one SQL database from its backup entries, from the `database` entry to the `end` entry."""
+    """Restores one SQL database from the records that follow its `database` record."""
 
-    def __init__(self, name: str, roles: Mapping[str, Role], context: Context) -> None:
+    def __init__(self, name: str, roles: Mapping[str, Role], context: Observer) -> None:
         self._name, self._roles, self._context = name, roles, context
         self._session: Session | None = None
         self._confined: list[str] | None = None
+        self._may_run: Callable[[str], bool] = lambda function: True
         self._has_definitions = self._is_attached = False
         self._rows = 0
         self._rebuilder = Rebuilder(lambda text: self._require_session().rows(text), self._attempt)
         self._path = ""  # the statement that sets the search path for the next attempts
         self._computed: dict[str, str] = {}  # the owners of the loaded tables whose rows a user's function sees
 
-    def begin(self, *, is_attached: bool, is_repeated: bool) -> None:
+    def begin(self, home: Path, *, is_attached: bool, is_repeated: bool) -> None:
         """Create the database, or empty it if an earlier attempt may have written to it."""
         self._context.progress(f"database {self._name}")
         self._is_attached = is_attached
         with explained(f"cannot restore the database {self._name}"):
-            self._session = Session(self._context.home)
+            self._session = Session(home)
             exists = bool(list(self._session.rows(EXISTS.format(literal(self._name)))))
             if is_attached:
                 if not exists:
@@ -71,20 +72,24 @@ class DatabaseLoad:
                 self._session.alone("", f"CREATE DATABASE {identifier(self._name)}")
             if self._name != OWNER:
                 self.close()
-                self._session = Session(self._context.home, self._name)
+                self._session = Session(home, self._name)
             if is_repeated:
                 self._session.commit([str(text) for (text,) in self._session.rows(CLEARING)])
             # Existing default privileges would add grants to the restored objects.
             _run_all(self._session, default_privileges.exact(self._session.rows, undo=True))
 
-    def apply(self, entry: Entry) -> None:
+    def begin_within(self, session: Session, may_run: Callable[[str], bool]) -> None:
+        """Load into a database that is in use. Only functions whose signature `may_run` accepts are confined."""
+        self._session, self._may_run = session, may_run
+
+    def apply(self, entry: Record) -> None:
         if (session := self._session) is None:
             return
         header = entry.header
         subject = f"the table {header['table']} of the database" if "table" in header else "the database"
         with explained(f"cannot restore {subject} {self._name}"):
             if entry.kind in ("rows", "check", "refresh") and self._confined is None:
-                self._confined = [str(name) for (name,) in session.rows(INVOKERS)]
+                self._confined = [str(name) for (name,) in session.rows(INVOKERS) if self._may_run(str(name))]
                 _run_all(session, (f"ALTER FUNCTION {name} SECURITY DEFINER" for name in self._confined))
             match entry.kind:
                 case "statements" if self._is_attached:
@@ -113,8 +118,6 @@ class DatabaseLoad:
                     if omissions := self._rebuilder.omissions:
                         partial = partial_restore(self._name, omissions, self._rebuilder.close_tables())
                         self._context.warn_of_partial(self._name, str(partial))
-                case _:
-                    raise unknown_entry(entry)
 
     def close(self) -> None:
         if self._session is not None:

@@ -8,9 +8,9 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
-from daemon.backup.archiving.databases_session import OWNER
 from daemon.sql.dump import default_privileges
 from daemon.sql.dump.dumped_objects import KEPT_FUNCTIONS, OWN_SCHEMAS, Ask, identifier, literal
+from daemon.sql.dump.session import OWNER
 from mesh.dataclass import dataclass
 
 FUNCTION_NAME = """\
@@ -84,11 +84,13 @@ class Access:
     Attributes:
         statements: The SQL for a superuser to run. Its grants are recorded as made by each object's owner.
         owners: The owner of each relation.
+        objects: The kind, name and owner of each object.
     """
 
     def __init__(self, ask: Ask, database: str, *, with_objects: bool) -> None:
         self.statements: list[str] = []
         self.owners: dict[str, str] = {}
+        self.objects: list[tuple[str, str, str]] = []
         self._direct: list[Grant] = []
         self._delegated: list[Grant] = []
         self._linked = {name for (name,) in ask(_OWNED_SEQUENCES)}
@@ -106,6 +108,7 @@ class Access:
         self.statements += default_privileges.exact(ask) if with_objects else []
 
     def _add_object(self, kind: str, name: str, owner: str, *, is_default: bool) -> None:
+        self.objects.append((kind, name, owner))
         if kind in ("TABLE", "MATERIALIZED VIEW"):
             self.owners[name] = owner
         is_public = (kind, name) == ("SCHEMA", "public")  # it exists already, with USAGE for PUBLIC

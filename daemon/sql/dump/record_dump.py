@@ -1,21 +1,20 @@
-"""Reads one SQL database from a consistent snapshot, and writes it into a backup archive."""
+"""Reads one SQL database from a consistent snapshot, and writes it as the records of `records`."""
 
 # ruff: noqa: S608 - the queries are assembled from constants and from names that the database has quoted
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from typing import Any
 
-from daemon.backup.archiving.archive import SectionWriter
-from daemon.backup.archiving.databases_grants import FUNCTION_NAME, Access
-from daemon.backup.archiving.databases_session import BLOCK_BYTES, OWNER
-from daemon.backup.archiving.sections import Context, Counts
 from daemon.sql.dump import dumped_objects
 from daemon.sql.dump.dropped_references import with_unused_oids
 from daemon.sql.dump.dumped_objects import Ask, Row, comment, identifier
 from daemon.sql.dump.dumping import CONSTRAINTS, Dump, copy_line
+from daemon.sql.dump.grants import FUNCTION_NAME, Access
+from daemon.sql.dump.records import Observer, RecordWriter, statement_lines
+from daemon.sql.dump.session import BLOCK_BYTES, OWNER
 
 EXTENSIONS = """\
 SELECT quote_ident(e.extname), e.extnamespace::regnamespace, coalesce(r.rolname, current_user), r.rolsuper
@@ -46,24 +45,24 @@ LARGE_BATCH_BYTES = 2 * 1024 * 1024
 
 
 class DatabaseDump(Dump):
-    """Writes one SQL database into a backup archive.
+    """Writes one SQL database into a backup archive or a point of the history.
 
     It queries no view and evaluates no CHECK constraint, because that would run users' code as the superuser.
     """
 
-    def __init__(self, ask: Ask, name: str, archive: SectionWriter, context: Context) -> None:
+    def __init__(self, ask: Ask, name: str, archive: RecordWriter, context: Observer) -> None:
         super().__init__(ask)
         self._name, self._archive, self._context = name, archive, context
         self._valid: list[tuple[str, str, bool]] = []  # the table and name of each valid constraint; is it a check?
 
-    def save_access(self) -> Counts:
+    def save_access(self) -> dict[str, int]:
         """Save the owner and privileges of an attached database."""
         self._archive.add("database", {"name": self._name, "attached": True})
         self._add_access(Access(self._ask, self._name, with_objects=False))
         self._archive.add("end", {})
         return {}
 
-    def save(self) -> Counts:
+    def save(self) -> dict[str, int]:
         self._context.progress(f"database {self._name}")
         self._archive.add("database", {"name": self._name, "attached": False})
         self._add_statements(self._schema())
@@ -75,7 +74,7 @@ class DatabaseDump(Dump):
             columns = [column for column in self._columns[oid] if not column[4]]  # without the generated ones
             header = {"table": table, "columns": [column[0] for column in columns], "owner": access.owners[table]}
             rows = with_unused_oids(self._rows_of(oid, columns), [column[1] for column in columns])
-            self._archive.add("rows", header, self._blocks(table, rows))
+            self._add_rows(oid, header, self._blocks(table, rows))
         self._add_statements(chain(self._positions(), self._later, self._triggers(), self._comments()))
         for view, is_populated in self._refresh_order():
             if is_populated:
@@ -118,7 +117,11 @@ class DatabaseDump(Dump):
             later += comment(f"CONSTRAINT {name} ON {table}", remark)
 
     def _add_statements(self, statements: Iterable[str]) -> None:
-        self._archive.add("statements", {}, (json.dumps(text).encode() + b"\n" for text in statements))
+        self._archive.add("statements", {}, statement_lines(statements))
+
+    def _add_rows(self, oid: str, header: dict[str, Any], blocks: Iterator[bytes]) -> None:
+        """Write a table's rows. It is read only as `blocks` is consumed."""
+        self._archive.add("rows", header, blocks)
 
     def _add_access(self, access: Access) -> None:
         self._add_statements(access.statements)
@@ -133,7 +136,7 @@ class DatabaseDump(Dump):
         query = f"SELECT {', '.join(str(column[0]) for column in columns)} FROM {table}"
         sizes = [_size(str(name), str(kind)) for name, kind, *_ in columns if kind not in SMALL_TYPES]
         if not sizes or oid in self._sharded:  # sharded rows have a lower limit
-            yield from self._ask(query)
+            yield from self._ask(query + self._row_order(oid))
             return
         size = _sum(sizes)
         listing = f"SELECT ctid, {size} FROM {table} WHERE {size} > {LARGE_ROW_BYTES}"
@@ -145,6 +148,10 @@ class DatabaseDump(Dump):
                 yield from self._ask(f"{query} WHERE ctid IN ({places})")
             is_last = len(large) < LARGE_ROWS_LISTED
             large = [] if is_last else list(self._ask(f"{listing} AND ctid > '{large[-1][0]}' {page}"))
+
+    def _row_order(self, oid: str) -> str:
+        """Return the ORDER BY clause for a table that is read in one query, or ""."""
+        return ""
 
     def _blocks(self, table: str, rows: Iterable[Row]) -> Iterator[bytes]:
         lines: list[str] = []

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypedDict, cast
 
-from daemon.backup.archiving.databases_session import OWNER, Session, sqlstate
 from daemon.sql.dump.dumped_objects import Ask, identifier, literal
+from daemon.sql.dump.session import OWNER, Session, sqlstate
 from mesh.errors import FreecloudError
 
 

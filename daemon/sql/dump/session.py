@@ -1,4 +1,4 @@
-"""The superuser's SQL session in which a backup is made or restored."""
+"""The superuser's SQL session in which a backup or a point of the history is made or restored."""
 
 from __future__ import annotations
 
@@ -24,6 +24,12 @@ SET session_replication_role = origin; SET freecloud.read_level = strong; SET fr
 
 NO_EFFECT = ("40001", "40P01", "53400", "57P03")
 """A conflict, a full buffer of the sharded tables, or no leader. The transaction can be repeated."""
+
+LOST_SNAPSHOT = ("40001", "57P03")
+"""The holders of a sharded table have moved on, or a leader or holder was absent."""
+
+NO_DATABASE = "3D000"
+BUSY = "writers changed more sharded rows than the buffer holds while they were read; try again at a quieter time"
 
 RETRY_S = 120.0
 RETRY_PAUSE_S = 0.5
@@ -96,6 +102,28 @@ class Session:
                 if sqlstate(error) not in NO_EFFECT or time.monotonic() > deadline:
                     raise
             time.sleep(RETRY_PAUSE_S)
+
+
+class Transaction(Session):
+    """A session that does all its work in one transaction. What a `Session` commits becomes a savepoint here."""
+
+    def __init__(self, home: Path, database: str = OWNER) -> None:
+        super().__init__(home, database)
+        self.run("BEGIN")
+
+    def commit(self, statements: Iterable[str]) -> None:
+        script = [*statements, "SET ROLE NONE"]  # SET LOCAL outlasts a savepoint
+        self._retry(lambda: self._run_all(script))
+
+    def _retry(self, attempt: Callable[[], None]) -> None:
+        self.run("SAVEPOINT attempt")
+        try:
+            attempt()
+        except FreecloudError:
+            if self._session.standing == "E":
+                self.run("ROLLBACK TO attempt; RELEASE attempt")
+            raise
+        self.run("RELEASE attempt")
 
 
 def sqlstate(error: FreecloudError) -> str:

@@ -18,12 +18,11 @@ from daemon.sql.dump.definition_order import in_dependency_order
 from daemon.sql.dump.dumped_objects import identifier, tolerating
 from daemon.sql.dump.dumping import BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS
 from daemon.sql.dump.other_engines import DEFINES_TABLE, sharding_as_comment
+from daemon.sql.dump.records import EXTENSION, OWNED
 from daemon.sql.dump.session import BLOCK_BYTES
 from daemon.sql.dump.syntax import NAME
 from mesh.errors import MissingError
 
-EXTENSION = re.compile(rf"(?:(?:ALTER|SET) ROLE {NAME}(?: SUPERUSER)?; )*CREATE EXTENSION ({NAME} WITH SCHEMA {NAME});")
-OWNED = re.compile(rf'ALTER (([A-Z ]+) ({NAME}).*) OWNER TO ("(?:[^"]|"")*");', re.S)
 APP_ROLE = re.compile(r"app_[a-z0-9_]+")
 PUBLIC_EXECUTE = re.compile(r"(?:REVOKE ALL|GRANT EXECUTE) ON (FUNCTION .*) (?:FROM|TO) PUBLIC;", re.S)
 DEFINER = re.compile(rf"CREATE FUNCTION ({QUALIFIED})\(.*^[A-Z ]* SECURITY DEFINER", re.S | re.M)

@@ -15,6 +15,7 @@ from daemon.backup.archiving.sections import not_in_backup
 from daemon.sql.dump.definition_order import relations_needed
 from daemon.sql.dump.dumped_objects import literal, tolerating
 from daemon.sql.dump.other_engines import without_sharding
+from daemon.sql.dump.records import POSITION
 from daemon.sql.dump.syntax import NAME
 from mesh.errors import UsageError
 
@@ -28,7 +29,6 @@ OF_TABLE = re.compile(
     rf'|CREATE TRIGGER (?:"[^"]*"|[^"])*? ON) ({QUALIFIED})'
 )
 EXTENSION_SCHEMA = re.compile(rf"CREATE EXTENSION IF NOT EXISTS {NAME} WITH SCHEMA ({NAME});")
-POSITION = re.compile(r"SELECT pg_catalog\.setval\((E?)'(.*)', -?\d+, \w+\);", re.S)
 OBJECT = re.compile(rf"[A-Z ]+ {NAME}(?:\.{NAME})?")
 
 ABSENT = "undefined_table OR undefined_column OR undefined_object OR undefined_function OR invalid_schema_name"

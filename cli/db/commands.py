@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from cli import output
-from cli.db import attach, migrate, shards
+from cli.db import attach, history, migrate, shards
 from cli.db.dialects import takes_dialect, translated
 from cli.db.formulas import escape_formulas
 from cli.db.postgres import commands as postgres
@@ -77,6 +77,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         common_to_sql(file)
     _configure_import(verb(place, "import", "create or fill a table from a CSV file", _import, IMPORT_EXAMPLE))
     common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))
+    history.configure(place)
     move.configure(place)
     postgres.configure(place)
     attach.configure(place)

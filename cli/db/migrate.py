@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.db.dialects import takes_dialect, translated
+from cli.db.history import save_before
 from cli.db.scripts import statements_in
 from cli.db.statements import add_extension_hint, carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
@@ -32,6 +33,7 @@ CREATE = f"CREATE TABLE IF NOT EXISTS {DONE} (name text PRIMARY KEY, checksum te
 ASK = f"SELECT name, checksum FROM {DONE} ORDER BY done_at, name"  # noqa: S608 (a constant)
 IS_OURS = f"SELECT 1 FROM pg_class WHERE oid = to_regclass('{DONE}') AND pg_get_userbyid(relowner) = current_user"  # noqa: S608
 NUMBER_DIGITS_MAX = 255  # the longest file name
+REASON_CHARS_MAX = 100
 TAKEN = "sql.23505"
 
 VERSION_PART = re.compile(r"(?<=[0-9])(?:\.(?=[0-9])|_(?=[0-9][0-9._]*__))")
@@ -67,6 +69,8 @@ def run(options: argparse.Namespace) -> int:
         _make_table(options)
     left = left_of(steps, _done(options))
     scripts = [as_one_transaction(step.name, translated(step.text, options.dialect)) for step in left]
+    if left and not options.plan:
+        save_before(options, f"before the migration {left[0].name}"[:REASON_CHARS_MAX])
     for step, (begin, text) in zip(left, scripts, strict=True):
         if not options.plan:
             _do(options, step, begin, text)

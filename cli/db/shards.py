@@ -36,22 +36,22 @@ def configure(place: Any) -> None:
     parser.set_defaults(run=show)
 
     summary = "restrict a named shard to some holders"
-    parser = _subcommand(below, "pin", summary, pin, "freecloud db shards pin eu --on paris,berlin")
+    parser = subcommand(below, "pin", summary, pin, "freecloud db shards pin eu --on paris,berlin")
     parser.add_argument("name", metavar="NAME", help="name of the shard in a table's shard_map")
     holders = "nodes or attached servers, separated by commas; up to three of them get a copy"
     parser.add_argument("--on", metavar="HOLDER,...", action="append", required=True, help=holders)
 
-    parser = _subcommand(below, "unpin", "let any holder store a named shard", unpin, "freecloud db shards unpin eu")
+    parser = subcommand(below, "unpin", "let any holder store a named shard", unpin, "freecloud db shards unpin eu")
     parser.add_argument("name", metavar="NAME", help="name of the shard")
 
     summary = "delete the rows of shards whose holders are lost, so that their tables work again"
-    parser = _subcommand(below, "forget", summary, forget, "freecloud db shards forget --lost")
+    parser = subcommand(below, "forget", summary, forget, "freecloud db shards forget --lost")
     parser.add_argument("shards", nargs="*", metavar="SHARD", help="numbers or names of shards")
     parser.add_argument("--lost", action="store_true", help="forget every shard without a valid, reachable copy")
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
-def _subcommand(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
+def subcommand(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
     """Add a subcommand whose defaults do not override a --home, --node or --json in front of its name."""
     parser = verb(place, name, summary, run, example)
     for action in parser._actions:

@@ -19,12 +19,14 @@ from pathlib import Path
 
 from cli import output
 from cli.db.backup import OWNER, session_of
+from cli.db.history import save_before
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, add_extension_hint, check_text, mistake_in
 from cli.options import home_of
 from daemon.base.escaping import one_line
 from daemon.sql.dump.other_engines import is_freecloud
+from daemon.sql.history.risky import reason_before
 from daemon.sql.query_parts import READERS, ResultBatcher
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
@@ -154,6 +156,8 @@ class _Shell:
                 raise
             return output.fail(refusal)
         self._names = None
+        if self._is_built_in and (reason := reason_before(text)):
+            save_before(self._options, reason)
         began, status, table, parts = time.monotonic(), 0, ResultTable(), ResultBatcher(READERS)
         try:
             with _cancelled_by_ctrl_c(self._session):

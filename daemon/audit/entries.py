@@ -27,7 +27,7 @@ PLAIN_FIELDS = frozenset(
     {"accept_loss", "all", "buckets", "database", "drain", "dry_run", "entry", "force", "id", "names", "node", "on"}
     | {"path", "provider", "read_only", "ref", "remove", "remove_secrets", "replica", "replicas", "role", "scope"}
     | {"scopes", "snapshot", "table", "to", "tty", "unset", "user", "version", "volume", *TARGETS}
-    | {"dashboard", "hooks", "inside", "redirect"}
+    | {"dashboard", "hooks", "inside", "point", "redirect"}
 )
 MAPPING_FIELDS = frozenset({"secrets", "set", "settings", "values"})
 """Only their keys are recorded."""

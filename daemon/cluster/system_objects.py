@@ -19,6 +19,7 @@ from storage.objects.service import Files
 SYSTEM_BUCKETS = {
     "_volumes": "snapshots of volumes",
     "_postgres": "PostgreSQL's archive",
+    "_sql": "the SQL history",
     "_images": "stored images",
     "_checkpoints": "checkpoints",
 }

@@ -13,6 +13,7 @@ from daemon.cluster.core import NodeCore
 from daemon.edge.sleep.service import SleepService
 from daemon.postgres.service import PostgresService
 from daemon.sql.app_databases import AppDatabases
+from daemon.sql.history.service import SqlHistory
 from daemon.sql.instances import Instances
 from daemon.sql.refusals import EngineRefusals
 from mesh.dataclass import dataclass
@@ -46,5 +47,6 @@ class AppComponents(NodeCore):
     domains: Domains
     files: Files
     instances: Instances
+    sql_history: SqlHistory
     sleep: SleepService
     audit: AuditLog

@@ -46,6 +46,7 @@ BUCKETS = {
     "_volumes": "volume-snapshots",
     "_postgres": "postgres-archive",
     "_checkpoints": "postgres-dumps",
+    "_sql": "sql-history",
     IMAGES: "images",
 }
 """The chunks of these buckets lie among those of the users' files."""

@@ -17,6 +17,13 @@ from query.store.tables import StoreTables
 
 LOOK_S, BUSY_S_MAX = 0.05, 10.0
 
+HAS_OBJECTS = """
+SELECT 1 FROM names WHERE space GLOB 'relations *' OR space GLOB 'functions *' OR space GLOB 'types *' LIMIT 1"""
+
+RELATION_NAMES = """
+SELECT d.name, s.name, r.name FROM names d JOIN names s ON s.space = 'schemas ' || d.oid
+JOIN names r ON r.space = 'relations ' || s.oid WHERE d.space = 'databases'"""
+
 
 class Instances:
     """Reads the external PostgreSQL servers that are attached to the mesh from this node's local state.
@@ -53,6 +60,24 @@ class Instances:
         with self.store.reading() as tables:
             found = tables.connection.execute("SELECT 1 FROM names WHERE space GLOB 'schemas *' AND name = ?", (name,))
             return bool(found.get)
+
+    async def is_built_in(self, name: str) -> bool:
+        """Return whether the built-in engine has a database of this name."""
+        return name not in await self.read() and self.has_database(name)
+
+    async def has_objects(self) -> bool:
+        """Return whether the built-in engine has a relation, a function or a type. This starts no SQL process."""
+        if not self.store.applied and not self.store.required_entry:  # a read would create the file
+            return False
+        await self.read()
+        with self.store.reading() as tables:
+            return bool(tables.connection.execute(HAS_OBJECTS).get)
+
+    async def relation_names(self) -> set[tuple[str, ...]]:
+        """Return the database, schema and name of each relation of the built-in engine."""
+        await self.read()
+        with self.store.reading() as tables:
+            return {tuple(map(str, row)) for row in tables.connection.execute(RELATION_NAMES)}
 
     async def send_urls(self, send: Callable[[InstanceUrl], None]) -> None:
         """Send each URL to the SQL process, and again whenever it changes, until cancelled."""

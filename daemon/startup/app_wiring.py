@@ -75,6 +75,7 @@ from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database, DatabaseSecrets
+from daemon.sql.history.service import SqlHistory
 from daemon.sql.instances import Instances
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.refusals import EngineRefusals
@@ -644,6 +645,7 @@ class AppServices:
             domains=self._domains,
             files=self._storage.files,
             instances=self._instances,
+            sql_history=SqlHistory(self._core, self._storage.files, self._instances),
             sleep=self._sleep,
             audit=AuditLog(self._core, self._exports, mesh.server),
         )

@@ -64,6 +64,7 @@ from daemon.api.projects import routes as projects
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import NodeHooks
 from daemon.api.sql import csv_import, database, database_moves, db_instances, logins, shards
+from daemon.api.sql import history as sql_history
 from daemon.api.volumes import routes as volumes
 from daemon.apps.dns import PREFIX as DNS_NAME
 from daemon.apps.domains.certificates import ACCOUNT_KEY
@@ -101,6 +102,7 @@ from daemon.providers.keeper import RESTORED_LOGIN
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.earlier_values import EARLIER_SECRETS
 from daemon.secrets.registry_logins import PREFIX as REGISTRY_LOGIN
+from daemon.sql.history import PROBLEM as SQL_HISTORY_PROBLEM
 from daemon.sql.sql_salt import NAME as SQL_SALT
 from query.catalog.definitions import INSTANCE_SECRET
 from scheduler.manifest.app_secrets import APP_SECRETS
@@ -312,6 +314,13 @@ FEATURES = (
             DATABASE: Treatment.BEFORE_APPS,
             SQL_SALT: Treatment.LEFT_OUT,  # each mesh makes its own
         },
+    ),
+    Feature(
+        "the SQL history",  # a backup has the present tables, and a restored mesh begins a history of its own
+        sql_history.OPERATIONS,
+        tasks={"SQL history": lambda s: s.sql_history.run},
+        warnings={"the SQL history": lambda s: s.sql_history.warnings()},
+        secret_kinds={SQL_HISTORY_PROBLEM: Treatment.LEFT_OUT},
     ),
     Feature(
         "attached servers",

@@ -100,6 +100,7 @@ SUBJECTS = (
     cdn,
     remotes,
     database,
+    sql_history,
     shards,
     db_instances,
     database_moves,

@@ -15,13 +15,15 @@ from daemon.documents.database import DatabaseUrl, QueryResult
 from daemon.sql.copy_output import copied_bytes
 from daemon.sql.csv_lines import csv_line
 from daemon.sql.sql_access import OWNER, socket_url, tcp_url
-from daemon.web.answers import LINES, Content, Lines
+from daemon.web.answers import LINES, Content, Emit, Lines
+from daemon.web.sign_ins import is_browser
 from daemon.web.validation import schema
 from mesh.errors import UsageError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import PeerGone
 
 if TYPE_CHECKING:
+    from daemon.sql.queries import Query
     from daemon.sql.query_parts import Readers
 
 QUERY = schema(("sql",), sql="string", role="string", database="string", as_text="boolean", read_only="boolean")
@@ -60,6 +62,8 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     tagged = None if call.audit is None else Statements(call.audit, wanted["sql"]).add_tag
     asked = Query(wanted["sql"], parameters, role, database, types=types, read_only=read_only, tagged=tagged)
     socket = call.services.home.sql_socket
+    if is_whole:
+        await _save_point(call, asked)
     if accept == ARROW:
         from daemon.sql.arrow_answers import answer_in_arrow
 
@@ -70,8 +74,33 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
     readers: Readers | None = {} if wanted.get("as_text") else None
     if is_whole:
         return Content(200, {}, JSON, lambda give: carry_out(socket, asked, _Json(give).take, readers))
-    lines = _BrowserLines if "origin" in call.request.headers else Lines[QueryResult]
-    return lines(lambda emit: carry_out(socket, asked, emit, readers))
+
+    async def produce(emit: Emit[QueryResult]) -> None:
+        warnings = await _save_point(call, asked)
+
+        async def emit_with_warnings(part: QueryResult) -> None:
+            part["notices"] = [*warnings, *part["notices"]]
+            warnings.clear()
+            await emit(part)
+
+        await carry_out(socket, asked, emit_with_warnings if warnings else emit, readers)
+
+    return _BrowserLines(produce) if "origin" in call.request.headers else Lines(produce)
+
+
+async def _save_point(call: Call, asked: Query) -> list[str]:
+    """Save a point of the history before a person's DROP TABLE or the like, and return warnings.
+
+    A token that has only the scope `data` is a program's.
+    """
+    from daemon.sql.history.risky import reason_before
+
+    principal = call.principal
+    is_person = "admin" in principal.scopes or principal.is_session or is_browser(principal.token_id)
+    if not is_person or asked.read_only or not (reason := reason_before(asked.text)):
+        return []
+    _, warning = await call.services.sql_history.save_before(reason, asked.database)
+    return [f"WARNING: {warning}"] if warning else []
 
 
 class _BrowserLines(Lines[QueryResult]):

@@ -78,9 +78,9 @@ def _read(ask: Ask) -> Iterator[Defaults]:
             yield Defaults(str(role), schema, KINDS[letter], is_own == "t", stored, built_in)
 
 
-def exact(ask: Ask, *, undo: bool = False) -> list[str]:
-    """Return the statements that set, or reset, all default privileges in a database that has the same roles."""
-    return [text for each in _read(ask) for _, text in each.statements(undo=undo)]
+def exact(ask: Ask, *, undo: bool = False, role: str = "") -> list[str]:
+    """Return the statements that set, or reset, the default privileges of all roles or of one."""
+    return [text for each in _read(ask) if role in ("", each.role) for _, text in each.statements(undo=undo)]
 
 
 def portable(ask: Ask) -> list[str]:

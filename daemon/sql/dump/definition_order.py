@@ -16,7 +16,7 @@ from itertools import pairwise
 
 _NAME = r'(?:"(?:[^"]|"")*+"|\w[\w$]*+)'
 _QUALIFIED = rf"{_NAME}\.{_NAME}"
-_TOKEN = re.compile(
+TOKEN = re.compile(
     r"--[^\n]*|(?P<tag>\$\w*\$).*?(?P=tag)|E'(?:[^'\\]|\\.|'')*+'|'(?P<string>(?:[^']|'')*+)'(?P<regclass>::regclass)?"
     rf"|(?P<sequence>SEQUENCE NAME )?(?P<qualified>{_QUALIFIED})(?=(?P<call>\(?))|(?P<word>{_NAME})|[][(),]",
     re.S,
@@ -41,7 +41,7 @@ class _Definition:
             self.creates.add(self.name)
         elif found := _ADD.match(text):
             self.kind, self.name, self.column = "ADD", found[1], found[2] or ""
-        for token in _TOKEN.finditer(text, found.end() if found and self.creates else 0):
+        for token in TOKEN.finditer(text, found.end() if found and self.creates else 0):
             if token["regclass"]:
                 self.uses.add(token["string"].replace("''", "'"))
             elif token["qualified"]:
@@ -190,7 +190,7 @@ def _added_column(text: str) -> str:
 def _elements(text: str) -> Iterator[str]:
     """Cut CREATE TABLE into the text before its list, each column or constraint, and the text after the list."""
     depth = start = 0
-    for token in _TOKEN.finditer(text):
+    for token in TOKEN.finditer(text):
         depth += (token[0] in ("(", "[")) - (token[0] in (")", "]"))
         if (token[0], depth) in (("(", 1), (",", 1), (")", 0)):
             yield text[start : token.start()]

@@ -36,6 +36,12 @@ def without_sharding(create_table: str) -> str:
     return _SHARDING.sub("", create_table)
 
 
+def sharding_of(create_table: str) -> str:
+    """Return the sharding parameters in their parentheses, or ""."""
+    found = _SHARDING.search(create_table)
+    return found[0][found[0].index("(") :] if found else ""
+
+
 def sharding_as_comment(create_table: str) -> str:
     """Move the sharding parameters into a comment, which PostgreSQL ignores. JSON keeps them in one line."""
     return _SHARDING.sub(lambda found: f"\n-- sharded {json.dumps(found[0].strip())}\n", create_table)

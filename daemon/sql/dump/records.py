@@ -18,11 +18,19 @@ rows. Roles and databases have their plain names. Other names are written as in 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
+from daemon.sql.dump.syntax import NAME
+
 CONTENT_KINDS = ("statements", "grant", "rows", "refresh", "check", "foreign_key", "end")
 """The kinds that follow a `database` record."""
+
+EXTENSION = re.compile(rf"(?:(?:ALTER|SET) ROLE {NAME}(?: SUPERUSER)?; )*CREATE EXTENSION ({NAME} WITH SCHEMA {NAME});")
+OWNED = re.compile(rf'ALTER (([A-Z ]+) ({NAME}).*) OWNER TO ("(?:[^"]|"")*");', re.S)
+POSITION = re.compile(r"SELECT pg_catalog\.setval\((E?)'(.*)', -?\d+, \w+\);", re.S)
+"""These match the statements that create an extension, set an owner, and set the position of a sequence."""
 
 
 class Record(Protocol):

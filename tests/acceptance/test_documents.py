@@ -177,6 +177,10 @@ COMMANDS = (
     "db backup {backup}",
     "db restore {backup}",
     "db migrate {migrations}",
+    "db history save",
+    "db history",
+    "db history tables",
+    "db history restore guests",
     "db import {sheet}",
     "db shell",
     "db attach engine --database",
@@ -481,6 +485,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _sql_clients(ask)
     _instances(ask, engine)
     _shards(ask)
+    _sql_history(ask)
     assert ask("GET", "/v1/metrics?current=1")["series"]
     assert "freecloud_has_quorum" in ask("GET", "/metrics")
     _telemetry(ask, hook)
@@ -840,6 +845,13 @@ def _instances(ask: Asker, engine: Engine) -> None:
     assert ask("GET", "/v1/db/instances")["instances"]
     assert ask("PUT", "/v1/db/instances/engine/direct", {"allow_direct": True})["instance"]["allow_direct"]
     assert ask("DELETE", "/v1/db/instances/engine")["detached"]
+
+
+def _sql_history(ask: Asker) -> None:
+    point = ask("POST", "/v1/db/history", {})["id"]
+    assert point in [each["id"] for each in ask("GET", "/v1/db/history")["points"]]
+    assert ask("GET", f"/v1/db/history/tables?point={point}")["tables"]
+    ask("POST", "/v1/db/history/restore", {"table": "users"})
 
 
 def _shards(ask: Asker) -> None:

@@ -55,6 +55,7 @@ from daemon.documents import (
     s3,
     shards,
     shares,
+    sql_history,
     status,
     system,
     telemetry,

@@ -30,6 +30,7 @@ MACHINES = (
     "scheduler/manifest/access.py",
     "scheduler/agent/port_choice.py",
     "scheduler/builds/failed_line.py",
+    "daemon/sql/history/points.py",
     "daemon/backup/schedule/timing.py",
     "daemon/backup/schedule/problems.py",
     "daemon/files/cdn/purge_queue.py",

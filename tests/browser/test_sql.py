@@ -115,6 +115,9 @@ def test_a_destructive_statement_runs_only_after_a_question(page, mesh):
     expect(page.get_by_role("button", name="Cancel")).to_be_focused()
     page.keyboard.press("Enter")
     expect(page.get_by_label("SQL statements")).to_be_focused()
+    run(page, "UPDATE doomed SET n = 3")
+    expect(page.get_by_label("Destructive statements")).to_contain_text("UPDATE without WHERE")
+    page.get_by_role("button", name="Cancel").click()
     assert _rows(node, "SELECT n FROM doomed") == [[2]]
     run(page, "TRUNCATE doomed; DROP TABLE doomed")
     expect(page.get_by_role("heading", name="Run 2 destructive statements?")).to_be_visible()
@@ -198,6 +201,9 @@ def test_a_selection_runs_in_the_chosen_database_and_is_remembered(page):
     expect(page.get_by_role("cell", name="second one")).to_be_visible()
 
     page.reload()
+    expect(editor).to_contain_text("not sql")
+    expect(page.get_by_role("combobox", name="Database")).to_have_value("second one")
+    page.get_by_role("combobox", name="Database").select_option("freecloud")
     page.get_by_role("button", name="Recent").click()
     expect(page.get_by_role("menuitem")).to_have_count(3)
     page.get_by_role("menuitem", name="SELECT current_database()").click()

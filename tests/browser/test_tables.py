@@ -3,6 +3,7 @@
 import io
 import re
 import shlex
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -68,6 +69,15 @@ def _press(page, name):
 def _finish(page, name):
     _press(page, name)
     expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def _add_filter(page, column, operator, value):
+    form = page.get_by_role("form", name="Filter rows")
+    form.get_by_label("Column").select_option(column)
+    form.get_by_label("Operator").select_option(operator)
+    if value is not None:
+        form.get_by_label("Value").fill(value)
+    _press(page, "Add filter")
 
 
 def _run_shown_command(node, place):
@@ -201,12 +211,7 @@ def _browsing(page, connection, options="", look=lambda name: None):
         expect(first).to_have_text(top)
 
     def count_with(column, operator, value=None):
-        form = page.get_by_role("form", name="Filter rows")
-        form.get_by_label("Column").select_option(column)
-        form.get_by_label("Operator").select_option(operator)
-        if value is not None:
-            form.get_by_label("Value").fill(value)
-        _press(page, "Add filter")
+        _add_filter(page, column, operator, value)
         _press(page, "Count rows")
         return page.get_by_role("button", name="in all")
 
@@ -228,6 +233,11 @@ def _browsing(page, connection, options="", look=lambda name: None):
     page.reload()
     expect(page.get_by_role("button", name="Open row 1")).to_be_visible()
     look("tables-read-only")
+    _press(page, "Add a key")
+    look("tables-add-key")
+    _finish(page, "Add key")
+    expect(page.get_by_role("button", name="Edit row 1")).to_be_visible()
+    assert _texts(connection, "keyless") == [{"word": "a", "id": "1"}]
 
 
 def _as_an_app(page, node, folder, name, database, look=lambda name: None):
@@ -405,6 +415,38 @@ def test_an_import_with_a_bad_row_stores_nothing(page, mesh):
         expect(page.get_by_role("alert")).to_contain_text("Failing row contains (-1, null)")
         expect(page.get_by_role("alert")).to_contain_text("nothing was imported")
         assert _texts(connection, "seats") == []
+
+
+def _download(page, button, item):
+    _press(page, button)
+    with page.expect_download() as download:
+        page.get_by_role("menuitem", name=item).click()
+    return download.value.suggested_filename, Path(download.value.path()).read_text().splitlines()
+
+
+@pytest.mark.nightly
+def test_an_imported_table_gets_a_key_and_is_edited_and_downloaded(page, mesh):
+    visit(page, "/sql/tables")
+    _press(page, "Import CSV")
+    content = "id,note\n7,=1+1\n" + "".join(f"{number},plain\n" for number in range(150))
+    _field(page, "File").set_input_files({"name": "notes.csv", "mimeType": "text/csv", "buffer": content.encode()})
+    _press(page, "Import")
+    page.get_by_role("link", name="Open table").click()
+    _press(page, "Add a key")
+    _field(page, "Key").select_option("id")
+    _press(page, "Add key")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("could not create unique index")
+    _field(page, "Key").select_option(index=0)
+    _finish(page, "Add key")
+    _press(page, "Edit row 2")
+    _field(page, "note").fill("edited")
+    _finish(page, "Save")
+
+    name, lines = _download(page, "Download", "Exact CSV")
+    assert (name, lines[:3], len(lines)) == ("notes.csv", ["id,note,row_id", "7,=1+1,1", "0,edited,2"], 152)
+    _add_filter(page, "id", "=", "7")
+    name, lines = _download(page, "Download matching rows", "CSV for a spreadsheet")
+    assert (name, lines[1:]) == ("notes-filtered.csv", ["7,'=1+1,1", "7,plain,9"])
 
 
 def test_an_import_asks_one_question_after_another(page, mesh):

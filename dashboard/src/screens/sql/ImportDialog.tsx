@@ -215,10 +215,7 @@ function ImportedDialog({
       {created && <Facts items={columns.map((column) => [column.name, column.type])} />}
       <Notices title="Check these decisions" notices={notes} />
       {created && (
-        <p className="text-[13px] text-muted-foreground">
-          To edit its rows on this page, give it a primary key:{" "}
-          <Code>ALTER TABLE {table} ADD PRIMARY KEY (column)</Code>
-        </p>
+        <p className="text-[13px] text-muted-foreground">To edit its rows, open the table and choose Add a key.</p>
       )}
       <ProblemAlert error={found.error} onRetry={found.reload} />
       <DialogFooter>

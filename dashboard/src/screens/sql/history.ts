@@ -1,10 +1,12 @@
-/** Recent queries. They are kept in sessionStorage, so they survive a reload and end with the tab. */
+/** Recent queries and the editor's draft. They are kept in sessionStorage, so they survive a reload and end with the tab. */
 
 import { hasPassword, type Target } from "@/screens/sql/text";
 
 export const HISTORY_MAX = 20;
 const SQL_CHARS_MAX = 20_000;
+const DRAFT_CHARS_MAX = 500_000;
 const STORAGE_KEY = "freecloud-sql-history";
+const DRAFT_KEY = "freecloud-sql-draft";
 
 export interface RecentQuery extends Target {
   sql: string;
@@ -27,6 +29,26 @@ export function loadHistory(): RecentQuery[] {
   } catch (error) {
     console.warn("The recent queries could not be read.", error);
     return [];
+  }
+}
+
+export function loadDraft(): RecentQuery | undefined {
+  try {
+    const stored = JSON.parse(sessionStorage.getItem(DRAFT_KEY) ?? "{}") as RecentQuery;
+    return typeof stored.sql === "string" && typeof stored.database === "string" ? stored : undefined;
+  } catch (error) {
+    console.warn("The draft of a query could not be read.", error);
+    return undefined;
+  }
+}
+
+/** Store the database and the role, and the text unless it is huge or sets a password. */
+export function saveDraft({ sql, database, role }: RecentQuery): void {
+  const isKept = sql.length <= DRAFT_CHARS_MAX && !hasPassword(sql);
+  try {
+    sessionStorage.setItem(DRAFT_KEY, JSON.stringify({ sql: isKept ? sql : "", database, role }));
+  } catch (error) {
+    console.warn("The draft of a query could not be stored, and will be lost on a reload.", error);
   }
 }
 

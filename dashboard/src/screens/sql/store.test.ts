@@ -2,7 +2,7 @@ import { beforeEach, expect, test, vi } from "vitest";
 
 import { localError } from "@/api/errors";
 import { execute } from "@/screens/sql/database";
-import { HISTORY_MAX, loadHistory } from "@/screens/sql/history";
+import { HISTORY_MAX, loadDraft, loadHistory } from "@/screens/sql/history";
 import { cancelQuery, openQuery, runQuery, setTarget, useSql } from "@/screens/sql/store";
 import { useSession } from "@/session/session";
 import type { QueryResult } from "@sdk/schema";
@@ -71,6 +71,14 @@ test("opening a query keeps the draft that it replaces", () => {
   expect(useSql.getState()).toMatchObject({ text: "SELECT 1", database: "other", history: [{ sql: "my draft" }] });
 });
 
+test("the draft is stored with its database and role, but without a password", () => {
+  const target = { database: "shop", role: "app_shop" };
+  useSql.setState({ text: "SELECT 1", ...target });
+  expect(loadDraft()).toEqual({ sql: "SELECT 1", ...target });
+  useSql.setState({ text: "ALTER ROLE ada PASSWORD 'hunter2'" });
+  expect(loadDraft()).toEqual({ sql: "", ...target });
+});
+
 test("signing out cancels the run and forgets everything", async () => {
   respond([], "wait");
   const running = run("SELECT salary");
@@ -78,6 +86,7 @@ test("signing out cancels the run and forgets everything", async () => {
   await running;
   expect(useSql.getState()).toMatchObject({ text: "", run: undefined, history: [] });
   expect(loadHistory()).toEqual([]);
+  expect(loadDraft()?.sql).toBe("");
 });
 
 test("a run uses the chosen role, and a recent query brings its role back", async () => {

@@ -5,7 +5,7 @@ import { useShallow } from "zustand/react/shallow";
 
 import { type ApiError, asApiError } from "@/api/errors";
 import { execute } from "@/screens/sql/database";
-import { loadHistory, type RecentQuery, saveHistory, withQuery } from "@/screens/sql/history";
+import { loadDraft, loadHistory, type RecentQuery, saveDraft, saveHistory, withQuery } from "@/screens/sql/history";
 import { Collector, type StatementResult } from "@/screens/sql/results";
 import { DEFAULT_DATABASE, type Target } from "@/screens/sql/text";
 import { onScopeLost } from "@/session/session";
@@ -44,7 +44,15 @@ const INITIAL: SqlState = {
   catalogVersion: 0,
 };
 
-export const useSql = create<SqlState>(() => ({ ...INITIAL, history: loadHistory() }));
+export const useSql = create<SqlState>(() => {
+  const { sql, database, role } = loadDraft() ?? { sql: "", database: DEFAULT_DATABASE };
+  return { ...INITIAL, text: sql, database, role, history: loadHistory() };
+});
+
+useSql.subscribe(({ text, database, role }, before) => {
+  const hasChanged = text !== before.text || database !== before.database || role !== before.role;
+  if (hasChanged) saveDraft({ sql: text, database, role });
+});
 
 export function useTarget(): Target {
   return useSql(useShallow(({ database, role }) => ({ database, role })));

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { findDestructive } from "@/screens/sql/editor/destructive";
 
 const ALL = "DELETE without WHERE";
+const UPDATE = "UPDATE without WHERE";
 
 test.each([
   ["drop table t", "DROP"],
@@ -30,6 +31,11 @@ test.each([
   ["PREPARE p AS DELETE FROM t", ALL],
   ["DO $x$ BEGIN IF true THEN DROP TABLE t; END IF; END $x$", "DROP"],
   ["DO 'BEGIN RAISE NOTICE ''a''; DELETE FROM t; END'", ALL],
+  ["update t set a = 1", UPDATE],
+  ['UPDATE ONLY s."where" * AS x SET (a, b) = (SELECT 1, 2 WHERE true)', UPDATE],
+  ["UPDATE t x SET a = u.where FROM u RETURNING 1 AS where", UPDATE],
+  ["WITH c AS (UPDATE t SET a = 'WHERE') SELECT 1 WHERE true", UPDATE],
+  ["DO $$ BEGIN UPDATE t SET a = CASE WHEN b THEN 1 ELSE 2 END; END $$", UPDATE],
 ])("%j is destructive", (sql, kind) => {
   expect(findDestructive(sql).map((found) => found.kind)).toEqual([kind]);
 });
@@ -52,6 +58,14 @@ test.each([
   "CREATE FUNCTION f() RETURNS void AS $$ DELETE FROM t $$ LANGUAGE sql",
   "ALTER TABLE t ALTER c DROP DEFAULT, ALTER c DROP NOT NULL, ALTER COLUMN c DROP IDENTITY",
   "EXPLAIN DELETE FROM t",
+  "EXPLAIN UPDATE t SET a = 1",
+  "UPDATE t SET a = (SELECT 1) WHERE id = 1",
+  "SELECT * FROM t FOR UPDATE OF t SKIP LOCKED",
+  "INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET a = 1",
+  "MERGE INTO t USING u ON t.id = u.id WHEN MATCHED THEN UPDATE SET a = 1",
+  "CREATE TABLE t (a int REFERENCES u ON UPDATE SET NULL ON DELETE SET NULL)",
+  "CREATE TRIGGER x AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f()",
+  "GRANT UPDATE (a) ON t TO ada",
   "DO $$ BEGIN DELETE FROM t WHERE x; RAISE NOTICE 'DROP'; END $$",
 ])("%j is not", (sql) => {
   expect(findDestructive(sql)).toEqual([]);

@@ -1,7 +1,7 @@
 /** Finds the statements that the page asks about before it runs them. */
 
 export interface Destructive {
-  kind: "DROP" | "DROP COLUMN" | "TRUNCATE" | "DELETE without WHERE";
+  kind: "DROP" | "DROP COLUMN" | "TRUNCATE" | "DELETE without WHERE" | "UPDATE without WHERE";
   /** The start of the statement, on one line. */
   excerpt: string;
 }
@@ -18,13 +18,16 @@ const WORD = /[\w\u0080-\uffff][\w$\u0080-\uffff]*/y;
 const DOLLAR_TAG = /\$(?:[A-Za-z_\u0080-\uffff][\w\u0080-\uffff]*)?\$/y;
 const SKIPPED = /[ \t\r\n\f\v]+|--[^\r\n]*/y;
 const CONTINUATION = /[ \t\f]*[\r\n]\s*'/y;
+/** A table with its schema and alias, and then SET. Locks, triggers, grants and upserts name no table there. */
+const UPDATE_TARGET = /^(ONLY )?(\( )?\S+( \. \S+){0,2}( \)| \*)?(( AS)? \S+)? SET /;
+const UPDATE_TARGET_WORDS = 12;
 /** In PL/pgSQL, a statement also starts after one of these. */
 const BLOCK_WORDS = new Set(["BEGIN", "THEN", "ELSE", "LOOP"]);
 /** What ALTER can drop without losing values. */
 const NOT_COLUMNS = new Set(["CONSTRAINT", "DEFAULT", "NOT"]);
 const COLUMN_PROPERTIES = new Set(["IDENTITY", "EXPRESSION"]);
 
-/** List each DROP, TRUNCATE, and DELETE without WHERE. It looks into DO blocks, but not into functions or EXECUTE. */
+/** List each DROP, TRUNCATE, and DELETE or UPDATE without WHERE. It looks into DO blocks, not functions or EXECUTE. */
 export function findDestructive(sql: string, isBlock = false): Destructive[] {
   return statementsOf(sql).flatMap((tokens) => {
     const words = tokens.map((token) => token.text);
@@ -48,7 +51,8 @@ function kindOf(words: string[]): Destructive["kind"] | undefined {
   if (first === "DROP" || first === "TRUNCATE") return first;
   if (first === "ALTER" && words.some((_, at) => dropsColumn(words, at))) return "DROP COLUMN";
   if (first === "EXPLAIN" && !words.includes("ANALYZE") && !words.includes("ANALYSE")) return undefined;
-  return words.some((_, at) => deletesAll(words, at)) ? "DELETE without WHERE" : undefined;
+  if (words.some((_, at) => deletesAll(words, at))) return "DELETE without WHERE";
+  return words.some((_, at) => updatesAll(words, at)) ? "UPDATE without WHERE" : undefined;
 }
 
 function dropsColumn(words: string[], at: number): boolean {
@@ -61,8 +65,18 @@ function dropsColumn(words: string[], at: number): boolean {
 function deletesAll(words: string[], at: number): boolean {
   if (words[at] !== "DELETE" || words[at + 1] !== "FROM") return false;
   if (["SELECT", ",", "."].includes(words[at - 1] ?? "")) return false; // a column named delete
+  return lacksWhere(words, at + 2);
+}
+
+function updatesAll(words: string[], at: number): boolean {
+  if (words[at] !== "UPDATE") return false;
+  return UPDATE_TARGET.test(words.slice(at + 1, at + 1 + UPDATE_TARGET_WORDS).join(" ")) && lacksWhere(words, at + 1);
+}
+
+/** Return whether the statement that continues at `from` ends without a WHERE of its own. */
+function lacksWhere(words: string[], from: number): boolean {
   let depth = 0;
-  for (let next = at + 2; next < words.length && depth >= 0; next++) {
+  for (let next = from; next < words.length && depth >= 0; next++) {
     const word = words[next];
     if (word === "(") depth += 1;
     else if (word === ")") depth -= 1;

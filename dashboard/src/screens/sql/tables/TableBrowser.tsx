@@ -1,4 +1,4 @@
-import { ChevronLeft, ChevronRight, Plus, RefreshCw } from "lucide-react";
+import { ChevronLeft, ChevronRight, KeyRound, Plus, RefreshCw } from "lucide-react";
 import { useState } from "react";
 
 import { useQuery } from "@/api/hooks";
@@ -9,16 +9,19 @@ import { Badge } from "@/components/ui/badge";
 import { Button } from "@/components/ui/button";
 import { Card, CardHeader } from "@/components/ui/card";
 import { plural } from "@/lib/format";
+import { DownloadMenu, readTable } from "@/screens/sql/CsvMenu";
 import { runStatement } from "@/screens/sql/database";
 import { CELL_CHARS_MAX, DIALOG_CHARS_MAX, ResultGrid } from "@/screens/sql/ResultGrid";
 import { refreshCatalog } from "@/screens/sql/store";
 import { Filters } from "@/screens/sql/tables/Filters";
+import { KeyDialog } from "@/screens/sql/tables/KeyDialog";
 import { EditDialog, InsertDialog } from "@/screens/sql/tables/RowDialogs";
 import { describeTable, keyOf, whyReadOnly } from "@/screens/sql/tables/rows";
 import {
   countRows,
   type Filter,
   PAGE_ROWS,
+  selectAll,
   selectPage,
   type Sort,
   statementCommand,
@@ -45,6 +48,7 @@ type Opened = "insert" | { rowKey: string[]; focus: string | undefined };
 function Rows({ table, target }: { table: Table; target: Target }) {
   const [view, setView] = useState<View>({ filters: [], sort: undefined, offset: 0 });
   const [opened, setOpened] = useState<Opened>();
+  const [isAddingKey, setAddingKey] = useState(false);
   const [round, setRound] = useState(0);
   const readOnly = whyReadOnly(table);
   const page = useQuery(JSON.stringify(view), async (signal) => {
@@ -64,6 +68,7 @@ function Rows({ table, target }: { table: Table; target: Target }) {
 
   const rows = page.error ? [] : (shown?.rows ?? []);
   const offset = shown?.view.offset ?? 0;
+  const isFiltered = view.filters.length > 0;
   const isLoading = !page.data && !page.error;
   const open = (index: number, focus?: string) => setOpened({ rowKey: keyOf(table, rows[index] ?? []), focus });
   const dialog = { table, target, onChange: reload, onClose: () => setOpened(undefined) };
@@ -85,6 +90,11 @@ function Rows({ table, target }: { table: Table; target: Target }) {
         <Button variant="ghost" size="icon" aria-label="Refresh rows" onClick={refreshCatalog}>
           <RefreshCw />
         </Button>
+        {!table.isView && table.key.length === 0 && (
+          <ActionButton scope="data" needsQuorum={false} size="sm" variant="outline" onClick={() => setAddingKey(true)}>
+            <KeyRound /> Add a key
+          </ActionButton>
+        )}
         <ActionButton
           scope="data"
           needsQuorum={false}
@@ -116,7 +126,7 @@ function Rows({ table, target }: { table: Table; target: Target }) {
       {!shown && isLoading && <Loading />}
       {page.data?.rows.length === 0 && (
         <p className="border-t px-4 py-10 text-center text-muted-foreground">
-          {offset > 0 ? "No more rows." : view.filters.length > 0 ? "No row matches the filters." : "No rows yet."}
+          {offset > 0 ? "No more rows." : isFiltered ? "No row matches the filters." : "No rows yet."}
         </p>
       )}
       <div className="flex flex-wrap items-center gap-2 border-t px-4 py-2 text-[13px] text-muted-foreground">
@@ -124,6 +134,11 @@ function Rows({ table, target }: { table: Table; target: Target }) {
           {isLoading ? "Loading…" : rows.length > 0 && rangeText(offset, rows.length)}
         </span>
         <RowCount key={JSON.stringify([view.filters, round])} table={table} filters={view.filters} target={target} />
+        <DownloadMenu
+          label={isFiltered ? "Download matching rows" : "Download"}
+          stem={isFiltered ? `${table.name}-filtered` : table.name}
+          read={() => readTable(selectAll(table, view), target)}
+        />
         <Button
           variant="outline"
           size="icon"
@@ -138,6 +153,7 @@ function Rows({ table, target }: { table: Table; target: Target }) {
         </Button>
       </div>
       <Command text={statementCommand(selectPage(table, view), target)} className="mx-2 mb-2" />
+      {isAddingKey && <KeyDialog table={table} target={target} onClose={() => setAddingKey(false)} />}
       {opened === "insert" ? <InsertDialog {...dialog} /> : opened && <EditDialog {...dialog} {...opened} />}
     </>
   );

@@ -2,10 +2,13 @@ import { expect, test } from "vitest";
 
 import { applyEdit } from "@/screens/sql/tables/lineEnds";
 import {
+  addKey,
   DEFAULT,
   deleteRow,
+  freeKeyName,
   insertRow,
   type NewValue,
+  selectAll,
   selectPage,
   statementCommand,
   updateRow,
@@ -71,4 +74,18 @@ test.each([
   ["a\r\nb", "", ""],
 ])("editing %j to %j keeps the other line ends", (stored, edited, result) => {
   expect(applyEdit(stored, edited)).toBe(result);
+});
+
+test("a download has the filters and the order of the page, but all rows", () => {
+  const filters = [{ column: "land", operator: "=" as const, value: "de" }];
+  expect(selectAll(table, { filters, sort: { column: "id", isDescending: true }, offset: 100 })).toEqual({
+    sql: 'SELECT * FROM "s"."t;" t WHERE t."land" = $1 ORDER BY t."id" DESC, t."land" DESC',
+    parameters: ["de"],
+  });
+});
+
+test("a new key gets a free name, and an existing one is quoted", () => {
+  const named = (...names: string[]) => freeKeyName({ ...table, columns: names.map((name) => column(name, "text")) });
+  expect([named("a"), named("ID"), named("id", "row_id")]).toEqual(["id", "row_id", "row_id_2"]);
+  expect(addKey(table, odd.name, false).sql).toBe('ALTER TABLE "s"."t;" ADD PRIMARY KEY ("a""b")');
 });

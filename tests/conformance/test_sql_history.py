@@ -67,15 +67,17 @@ APPS = """
 CREATE ROLE app_shop LOGIN; CREATE SCHEMA app_shop AUTHORIZATION app_shop; CREATE ROLE ada LOGIN;
 CREATE ROLE app_copy LOGIN; CREATE SCHEMA app_copy AUTHORIZATION app_copy; CREATE EXTENSION citext;
 CREATE ROLE app_blog LOGIN; CREATE SCHEMA app_blog AUTHORIZATION app_blog; GRANT CREATE ON SCHEMA public TO app_shop;
-GRANT USAGE ON SCHEMA app_shop TO ada, app_blog; CREATE TABLE lands (code text PRIMARY KEY); INSERT INTO lands VALUES ('de');
-GRANT REFERENCES ON lands TO app_shop; SET ROLE app_blog; CREATE TABLE posts AS SELECT 1 AS n;
+GRANT USAGE ON SCHEMA app_shop TO ada, app_blog; CREATE TABLE lands (code text PRIMARY KEY);
+INSERT INTO lands VALUES ('de'); GRANT REFERENCES ON lands TO app_shop;
+SET ROLE app_blog; CREATE TABLE posts AS SELECT 1 AS n;
 """
 
 SHOP = r"""
 CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE SEQUENCE "it's"; CREATE TABLE public.notes (id serial, body text);
 CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n * 2';
 CREATE TABLE people (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, mail citext UNIQUE, land text
-    REFERENCES lands, mood mood DEFAULT 'ok', ticket int DEFAULT nextval('"it''s"'), site text DEFAULT 'app_shop.people',
+    REFERENCES lands, mood mood DEFAULT 'ok', ticket int DEFAULT nextval('"it''s"'),
+    site text DEFAULT 'app_shop.people',
     double int GENERATED ALWAYS AS (twice(id)) STORED CHECK (twice(id) > 0));
 CREATE TABLE "Or.ders" (id int PRIMARY KEY, person int REFERENCES people); CREATE INDEX by_person ON "Or.ders" (person);
 COMMENT ON INDEX by_person IS 'app_shop.people'; COMMENT ON CONSTRAINT people_land_fkey ON people IS 'where';

@@ -22,5 +22,5 @@ def test_a_dropped_table_and_a_bad_migration_are_undone(mesh: Cluster, tmp_path:
     assert first.run("db", "migrate", str(tmp_path)).status == 0
     points = second.run("db", "history", "--json").json["points"]
     point = next(each["id"] for each in points if each["reason"] == "before the migration 1_oops.sql")
-    assert second.run("db", "history", "restore", "visitors", "--point", point).status == 0
-    assert ask(third, "--csv", f"SELECT name FROM visitors_at_{point} ORDER BY id") == "name\nAda\nBo\n"
+    assert second.run("db", "history", "restore", "visitors", "--point", point, "--as", "earlier").status == 0
+    assert ask(third, "--csv", "SELECT name FROM earlier ORDER BY id") == "name\nAda\nBo\n"

@@ -196,8 +196,8 @@ def test_versions_are_downloaded_restored_and_deleted_and_deleted_files_come_bac
     for key in ("dir/gone", "back"):
         node.client.delete(_path("history", key))
     _click(page, "Deleted files")
-    _click(page, "Restore dir/gone")
-    _click(dialog, "Restore file")
+    _click(page, "Restore dir/")
+    _click(dialog, "Restore folder")
     expect(page.get_by_role("table", name="Deleted files").locator("tbody tr")).to_have_count(1)
     _click(page, "Restore back")
     _put(node, "history", "back", "new")
@@ -205,6 +205,64 @@ def test_versions_are_downloaded_restored_and_deleted_and_deleted_files_come_bac
     expect(dialog.get_by_role("alert")).to_contain_text("after it was listed")
     expected = {AWKWARD: "second", f"{AWKWARD}.bak": "other", "dir/gone": "gone", "back": "new"}
     assert _contents(node, "history") == expected
+
+
+def test_a_replaced_file_a_deleted_folder_and_a_removed_bucket_come_back(page, mesh):
+    node, dialog = mesh.nodes[0], page.get_by_role("dialog")
+    files = {"note": "good", "trip/a": "1", "trip/day/b": "2"}
+    _bucket(node, "mistakes", files)
+    _put(node, "mistakes", "note", "bad")
+    visit(page, "/files/mistakes")
+    _menu(page, "note", "Versions")
+    assert _downloaded(page, dialog.get_by_role("button", name="Download version old-"))[1] == b"good"
+    dialog.get_by_role("button", name="Restore version old-").click()
+    _click(page, "Restore version")
+    expect(dialog.locator("tbody tr")).to_have_count(3)
+    _click(dialog, "Close")
+
+    _click(page, "Delete trip/")
+    _click(dialog, "Delete folder")
+    _click(page, "Deleted files")
+    _click(page, "Restore trip/")
+    expect(dialog.get_by_role("status").first).to_contain_text("This restores 2 files")
+    _click(dialog, "Restore folder")
+    expect(page.get_by_text("No deleted files")).to_be_visible()
+    assert _contents(node, "mistakes") == files
+
+    for key in files:
+        node.client.delete(_path("mistakes", key))
+    node.client.delete("/v1/buckets/mistakes")
+    visit(page, "/files")
+    _click(page, "Restore mistakes")
+    _click(dialog, "Restore bucket")
+    expect(dialog).to_have_count(0)
+    assert _contents(node, "mistakes") == files
+
+
+@pytest.mark.nightly
+def test_old_copies_are_purged_and_a_bucket_with_only_old_versions_is_removed(page, mesh):
+    node, dialog = mesh.nodes[0], page.get_by_role("dialog")
+    _bucket(node, "leftovers", {"a": "1"})
+    _put(node, "leftovers", "a", "2")
+    visit(page, "/files/leftovers")
+    _click(page, "Old copies")
+    check_screen(page, "files-old-copies")
+    _click(dialog, "Delete them")
+    _click(dialog, "Delete permanently")
+    _click(page, "Old copies")
+    expect(dialog).to_contain_text("0 old copies")
+    _click(dialog, "Turn off")
+    _click(page, "Versioning")
+    _click(dialog, "Turn on")
+    expect(dialog).to_have_count(0)
+    node.client.delete(_path("leftovers", "a"))
+    visit(page, "/files")
+    _click(page, "Remove leftovers")
+    dialog.get_by_label("Delete the old versions").check()
+    _click(dialog, "Remove bucket")
+    expect(dialog).to_have_count(0)
+    listed = node.client.get("/v1/buckets", name="leftovers")
+    assert (listed["buckets"], listed["removed"]) == ([], [])
 
 
 @pytest.mark.nightly
@@ -237,6 +295,7 @@ def test_long_lists_of_versions_and_deleted_files_come_in_pages(page, mesh):
     assert _contents(node, "long-history") == {"busy": "0"}
     _click(dialog, "Close")
     _click(page, "Deleted files")
+    page.get_by_role("link", name="gone/").click()
     rows = page.get_by_role("table", name="Deleted files").locator("tbody tr")
     expect(rows).to_have_count(100)
     _click(page, "Look for more")
@@ -269,5 +328,5 @@ def test_the_screens_are_accessible(page, mesh):
     page.keyboard.press("Escape")
     check_screen(page, "files-selection")
     _click(page, "Deleted files")
-    expect(page.get_by_role("button", name="Restore old/report.pdf")).to_be_visible()
+    expect(page.get_by_role("button", name="Restore old/")).to_be_visible()
     check_screen(page, "files-deleted")

@@ -56,7 +56,7 @@ def services_of(
         views=SimpleNamespace(view=lambda: seen),
         identity=SimpleNamespace(node_id=members[0].node_id),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0, since_last_frame_s=lambda node_id: 0.0),
-        files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
+        files=SimpleNamespace(buckets=lambda or_removed: [SimpleNamespace(kept_count=objects + old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_change=trio.sleep_until),
         replica_audit=SimpleNamespace(check_removal=AsyncMock(return_value=RemovalCheck())),
         shards=SimpleNamespace(left_on=AsyncMock(return_value=0)),

@@ -99,7 +99,7 @@ export function MoveDialog({ bucket, folder, entries, onChanged, onClose }: Sele
   );
 }
 
-export function DeleteManyDialog({ bucket, entries, isVersioned, onChanged, onClose }: SelectionProps) {
+export function DeleteManyDialog({ bucket, entries, facts, onChanged, onClose }: SelectionProps) {
   const hasFolder = entries.some((entry) => typeof entry === "string");
   const scope = hasFolder
     ? "A folder is deleted with all its files and subfolders."
@@ -117,7 +117,7 @@ export function DeleteManyDialog({ bucket, entries, isVersioned, onChanged, onCl
   return (
     <BatchDialog
       title={`Delete ${describe(entries)}?`}
-      description={`${scope} ${afterDeletion(isVersioned)}`}
+      description={`${scope} ${afterDeletion(facts)}`}
       command={commands.filter(Boolean).join(" && ")}
       submitLabel={hasFolder && entries.length === 1 ? "Delete folder" : "Delete"}
       destructive

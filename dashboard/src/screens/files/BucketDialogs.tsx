@@ -3,7 +3,7 @@ import { useState } from "react";
 import { api, call } from "@/api/client";
 import { ActionDialog } from "@/components/actions";
 import { Alert } from "@/components/ui/alert";
-import { Field, Input } from "@/components/ui/input";
+import { Checkbox, Field, Input } from "@/components/ui/input";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { bucketNameError, folderRoute } from "@/screens/files/keys";
@@ -54,22 +54,34 @@ export function RemoveBucketDialog(props: { bucket: Bucket; onRemoved: () => voi
   const contents = [objects > 0 && plural(objects, "file"), old_versions > 0 && plural(old_versions, "old version")]
     .filter(Boolean)
     .join(" and ");
+  const hasOnlyOldVersions = objects === 0 && old_versions > 0;
+  const [deletesVersions, setDeletesVersions] = useState(false);
   const perform = async () => {
-    await call(api.DELETE("/v1/buckets/{bucket}", { params: { path: { bucket: name } } }));
+    const query = { old_versions: deletesVersions || undefined };
+    await call(api.DELETE("/v1/buckets/{bucket}", { params: { path: { bucket: name }, query } }));
     props.onRemoved();
     return `Removed ${name}`;
   };
   return (
     <ActionDialog
       title={`Remove ${name}?`}
-      description="Only an empty bucket can be removed."
-      command={command("storage", "rb", name)}
+      description={`Only an empty bucket can be removed.${props.bucket.old_copies.count > 0 ? " It can be restored as long as its old copies are kept." : ""}`}
+      command={command("storage", "rb", name, ...(deletesVersions ? ["--old-versions"] : []))}
+      canSubmit={deletesVersions || !hasOnlyOldVersions}
       submitLabel="Remove bucket"
       destructive
       perform={perform}
       onClose={props.onClose}
     >
       {contents && <Alert tone="warning">It still has {contents}.</Alert>}
+      {hasOnlyOldVersions && (
+        <Checkbox
+          label="Delete the old versions"
+          hint="This cannot be undone."
+          checked={deletesVersions}
+          onChange={(event) => setDeletesVersions(event.target.checked)}
+        />
+      )}
     </ActionDialog>
   );
 }

@@ -1,4 +1,4 @@
-import { Archive, Copy, FolderPlus, FolderUp, Globe, History, Link2, Upload } from "lucide-react";
+import { Archive, Copy, FolderPlus, FolderUp, Globe, History, Link2, Undo2, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -15,6 +15,8 @@ import { MissingScope } from "@/screens/credentials/MissingScope";
 import { DropOverlay } from "@/screens/files/DropOverlay";
 import { FolderCard } from "@/screens/files/FolderCard";
 import { CopiesDialog, NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs";
+import { countCopies } from "@/screens/files/oldCopies";
+import { OldCopiesDialog } from "@/screens/files/OldCopyDialogs";
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
 import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
@@ -46,6 +48,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   const [isListingLinks, setListingLinks] = useState(false);
   const [isSettingVersioning, setSettingVersioning] = useState(false);
   const [isSettingCopies, setSettingCopies] = useState(false);
+  const [isSettingOldCopies, setSettingOldCopies] = useState(false);
   const published = usePublicBuckets();
   const publicSettings = published.find(bucket);
   const fileChooser = useRef<HTMLInputElement>(null);
@@ -84,6 +87,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
         onClick={() => setSettingVersioning(true)}
       >
         <History /> Versioning
+      </ActionButton>
+      <ActionButton
+        scope="data"
+        variant="outline"
+        disabled={isAllowed && !facts}
+        onClick={() => setSettingOldCopies(true)}
+      >
+        <Undo2 /> Old copies
       </ActionButton>
       <ActionButton
         scope="data"
@@ -129,13 +140,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
       {publicSettings && <PublicCard settings={publicSettings} />}
       <UploadsCard />
       {isAllowed ? (
-        <FolderCard
-          key={folder}
-          bucket={bucket}
-          folder={folder}
-          versioning={facts?.versioning}
-          onChanged={found.reload}
-        />
+        <FolderCard key={folder} bucket={bucket} folder={folder} facts={facts} onChanged={found.reload} />
       ) : (
         <Card>
           <MissingScope scope="data" purpose="browse, upload and download files" />
@@ -158,7 +163,7 @@ export function BucketScreen({ bucket }: { bucket: string }) {
       {isSettingVersioning && (
         <VersioningDialog
           bucket={bucket}
-          isVersioned={facts?.versioning === "on"}
+          facts={facts}
           onChanged={found.reload}
           onClose={() => setSettingVersioning(false)}
         />
@@ -169,6 +174,14 @@ export function BucketScreen({ bucket }: { bucket: string }) {
           minCopies={facts.min_copies}
           onChanged={found.reload}
           onClose={() => setSettingCopies(false)}
+        />
+      )}
+      {isSettingOldCopies && facts && (
+        <OldCopiesDialog
+          bucket={bucket}
+          copies={facts.old_copies}
+          onChanged={found.reload}
+          onClose={() => setSettingOldCopies(false)}
         />
       )}
       {isNamingFolder && <NewFolderDialog bucket={bucket} folder={folder} onClose={() => setNamingFolder(false)} />}
@@ -182,7 +195,8 @@ function describe(bucket: Bucket): string {
   const incomplete =
     uploads > 0 &&
     `including ${formatBytes(bucket.incomplete_upload_bytes)} in ${plural(uploads, "incomplete upload")}`;
-  return [plural(objects, "file"), old_versions > 0 && plural(old_versions, "old version"), size, incomplete]
+  const copies = bucket.old_copies.count > 0 && countCopies(bucket.old_copies.count);
+  return [plural(objects, "file"), old_versions > 0 && plural(old_versions, "old version"), size, incomplete, copies]
     .filter(Boolean)
     .join(" · ");
 }

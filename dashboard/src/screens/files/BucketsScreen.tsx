@@ -22,6 +22,7 @@ import { KeysCard } from "@/screens/files/KeysCard";
 import { PublicBadge } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
 import { RemotesCard } from "@/screens/files/RemotesCard";
+import { RemovedBuckets } from "@/screens/files/RemovedBuckets";
 import { ReplicationCard } from "@/screens/files/ReplicationCard";
 import { UploadsCard } from "@/screens/files/UploadsCard";
 import { useStoredChange } from "@/screens/files/useStoredChange";
@@ -55,6 +56,7 @@ export function BucketsScreen() {
           <MissingScope scope="data" purpose="browse, upload and download files" />
         )}
       </Card>
+      <RemovedBuckets buckets={buckets.data?.removed ?? []} onChanged={buckets.reload} />
       <ReplicationCard />
       {isAllowed && <KeysCard onCreated={buckets.reload} />}
       <RemotesCard />

@@ -1,15 +1,17 @@
-import { FileX, History, RotateCcw, Trash2 } from "lucide-react";
+import { FileX, FolderX, History, RotateCcw, Trash2 } from "lucide-react";
 import { useEffect, useState } from "react";
+import { Link } from "wouter";
 
 import { useQuery } from "@/api/hooks";
-import { ActionDialog } from "@/components/actions";
+import { ActionButton, ActionDialog } from "@/components/actions";
 import { Empty, Loadable } from "@/components/states";
 import { Time } from "@/components/text";
 import { Button } from "@/components/ui/button";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { formatBytes } from "@/lib/format";
-import { storageCommand } from "@/screens/files/keys";
+import { folderRoute, storageCommand } from "@/screens/files/keys";
 import type { ObjectAction } from "@/screens/files/ObjectActions";
+import { RestoreFolderDialog } from "@/screens/files/OldCopyDialogs";
 import { RowButton } from "@/screens/files/RowButton";
 import { type DeletedFile, findDeleted, restoreVersion } from "@/screens/files/versions";
 
@@ -23,26 +25,31 @@ interface DeletedFilesProps {
   onChanged: () => void;
 }
 
-/** List the deleted files of a folder and its subfolders that still have a version to restore. */
+/** List the deleted files of a folder that can still be restored, and its subfolders that have some. */
 export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged }: DeletedFilesProps) {
   const [rounds, setRounds] = useState(1);
-  const state = useQuery(folder + filter, (signal) => findDeleted(bucket, folder + filter, rounds, signal));
+  const state = useQuery(folder + filter, (signal) => findDeleted(bucket, folder, filter, rounds, signal));
   const { reload } = state;
   useEffect(reload, [reload, changes, rounds]);
-  const [chosen, setChosen] = useState<DeletedFile>();
-  const restore = async ({ key, last, marker }: DeletedFile) => {
-    await restoreVersion(bucket, last, marker).finally(onChanged);
+  const [chosen, setChosen] = useState<DeletedFile | string>();
+  const restore = async ({ key, last, newest }: DeletedFile) => {
+    await restoreVersion(bucket, last, newest).finally(onChanged);
     return `Restored ${key}`;
   };
   return (
     <>
+      <div className="flex justify-end px-4 pb-3">
+        <ActionButton scope="data" variant="outline" size="sm" onClick={() => setChosen(folder)}>
+          <RotateCcw /> Restore this {folder ? "folder" : "bucket"}
+        </ActionButton>
+      </div>
       <Loadable state={state} rows={5}>
-        {({ files, hasMore }) =>
-          files.length === 0 ? (
+        {({ entries, hasMore }) =>
+          entries.length === 0 ? (
             <Empty
               icon={Trash2}
               title={hasMore ? "No deleted files so far" : "No deleted files"}
-              description="Files that are deleted here or in a subfolder while versioning is on can be restored."
+              description="Files that are deleted here or in a subfolder can be restored for 7 days, or as long as their versions are kept."
             />
           ) : (
             <Table label="Deleted files">
@@ -55,15 +62,24 @@ export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged
                 </TableHead>
               </TableHeader>
               <TableBody>
-                {files.map((file) => (
-                  <DeletedRow
-                    key={file.key}
-                    file={file}
-                    name={file.key.slice(folder.length) || "(folder marker)"}
-                    onRestore={() => setChosen(file)}
-                    onVersions={() => onAct({ kind: "versions", key: file.key })}
-                  />
-                ))}
+                {entries.map((entry) =>
+                  typeof entry === "string" ? (
+                    <FolderRow
+                      key={entry}
+                      name={entry.slice(folder.length)}
+                      href={`${folderRoute(bucket, entry)}&deleted`}
+                      onRestore={() => setChosen(entry)}
+                    />
+                  ) : (
+                    <DeletedRow
+                      key={entry.key}
+                      file={entry}
+                      name={entry.key.slice(folder.length) || "(folder marker)"}
+                      onRestore={() => setChosen(entry)}
+                      onVersions={() => onAct({ kind: "versions", key: entry.key })}
+                    />
+                  ),
+                )}
               </TableBody>
             </Table>
           )
@@ -76,7 +92,15 @@ export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged
           </Button>
         </div>
       )}
-      {chosen && (
+      {typeof chosen === "string" && (
+        <RestoreFolderDialog
+          bucket={bucket}
+          folder={chosen}
+          onChanged={onChanged}
+          onClose={() => setChosen(undefined)}
+        />
+      )}
+      {typeof chosen === "object" && (
         <ActionDialog
           title={`Restore ${chosen.key}?`}
           description={`It comes back with its content of ${new Date(chosen.last.modified_at).toLocaleString()}.`}
@@ -87,6 +111,26 @@ export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged
         />
       )}
     </>
+  );
+}
+
+function FolderRow({ name, href, onRestore }: { name: string; href: string; onRestore: () => void }) {
+  return (
+    <TableRow className="hover:bg-muted/50">
+      <TableCell>
+        <div className="flex items-start gap-2">
+          <FolderX className="mt-0.5 size-4 shrink-0 text-muted-foreground" aria-hidden />
+          <Link href={href} className="link wrap-anywhere whitespace-pre-wrap">
+            <bdi>{name}</bdi>
+          </Link>
+        </div>
+      </TableCell>
+      <TableCell className="max-sm:hidden" />
+      <TableCell className="max-md:hidden" />
+      <TableCell className="whitespace-nowrap">
+        <RowButton icon={RotateCcw} verb="Restore" name={name} changes onClick={onRestore} />
+      </TableCell>
+    </TableRow>
   );
 }
 
@@ -104,7 +148,7 @@ function DeletedRow(props: { file: DeletedFile; name: string; onRestore: () => v
         {formatBytes(file.last.size_bytes ?? 0)}
       </TableCell>
       <TableCell className="text-muted-foreground max-md:hidden">
-        <Time at={file.marker.modified_at} />
+        <Time at={file.newest.old_copy?.ended_at ?? file.newest.modified_at} />
       </TableCell>
       <TableCell className="text-right whitespace-nowrap">
         <RowButton icon={RotateCcw} verb="Restore" name={name} changes onClick={props.onRestore} />

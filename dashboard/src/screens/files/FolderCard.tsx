@@ -15,6 +15,7 @@ import { listObjects } from "@/screens/files/objects";
 import { ObjectTable } from "@/screens/files/ObjectTable";
 import { StaleChoice, useStale } from "@/screens/files/stale";
 import { useStoredChange } from "@/screens/files/useStoredChange";
+import { useRouteQuery } from "@/shell/route";
 import type { Bucket } from "@sdk/schema";
 
 const PAGE_SIZE = 100;
@@ -24,16 +25,15 @@ const TYPING_MS = 200;
 interface FolderCardProps {
   bucket: string;
   folder: string;
-  versioning: Bucket["versioning"] | undefined;
+  facts: Bucket | undefined;
   onChanged: () => void;
 }
 
 /** Browse one folder of a bucket, a page at a time. */
-export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCardProps) {
+export function FolderCard({ bucket, folder, facts, onChanged }: FolderCardProps) {
   const [typed, setTyped] = useState("");
-  const [showsDeleted, setShowsDeleted] = useState(false);
+  const [showsDeleted, setShowsDeleted] = useState(useRouteQuery().has("deleted"));
   const [changes, setChanges] = useState(0);
-  const hasVersions = versioning === "on" || versioning === "off";
   // `cursors` has the cursor of each page after the first, up to the one shown.
   const [{ filter, cursors }, setView] = useState({ filter: "", cursors: [] as string[] });
   useEffect(() => {
@@ -84,23 +84,21 @@ export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCard
             className="sm:w-56"
             onChange={(event) => setTyped(event.target.value)}
           />
-          {hasVersions && (
-            <Button
-              variant="outline"
-              aria-pressed={showsDeleted}
-              className="ml-1 aria-pressed:bg-accent-soft aria-pressed:text-accent"
-              onClick={() => setShowsDeleted(!showsDeleted)}
-            >
-              <Trash2 className="max-sm:hidden" /> Deleted files
-            </Button>
-          )}
+          <Button
+            variant="outline"
+            aria-pressed={showsDeleted}
+            className="ml-1 aria-pressed:bg-accent-soft aria-pressed:text-accent"
+            onClick={() => setShowsDeleted(!showsDeleted)}
+          >
+            <Trash2 className="max-sm:hidden" /> Deleted files
+          </Button>
           <Button variant="ghost" size="icon" aria-label="Refresh" onClick={refresh}>
             <RefreshCw />
           </Button>
         </div>
       </div>
       <StaleChoice error={page.error} />
-      <ObjectActions bucket={bucket} folder={folder} versioning={versioning} onChanged={refresh}>
+      <ObjectActions bucket={bucket} folder={folder} facts={facts} onChanged={refresh}>
         {(act) =>
           showsDeleted ? (
             <DeletedFiles
@@ -118,7 +116,7 @@ export function FolderCard({ bucket, folder, versioning, onChanged }: FolderCard
                 data.objects.length + data.prefixes.length === 0 ? (
                   empty
                 ) : (
-                  <ObjectTable bucket={bucket} folder={folder} page={data} hasVersions={hasVersions} onAct={act} />
+                  <ObjectTable bucket={bucket} folder={folder} page={data} onAct={act} />
                 )
               }
             </Loadable>

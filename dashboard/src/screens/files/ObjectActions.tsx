@@ -19,13 +19,13 @@ export type ObjectAction =
 interface ObjectActionsProps {
   bucket: string;
   folder: string;
-  versioning: Bucket["versioning"] | undefined;
+  facts: Bucket | undefined;
   onChanged: () => void;
   children: (act: (action: ObjectAction) => void) => ReactNode;
 }
 
 /** Perform the actions of a listing's rows. The dialogs live here, because a row can vanish while one is open. */
-export function ObjectActions({ bucket, folder, versioning, onChanged, children }: ObjectActionsProps) {
+export function ObjectActions({ bucket, folder, facts, onChanged, children }: ObjectActionsProps) {
   const [open, setOpen] = useState<ObjectAction>();
   const act = (action: ObjectAction) => {
     if (action.kind !== "download") return setOpen(action);
@@ -36,7 +36,7 @@ export function ObjectActions({ bucket, folder, versioning, onChanged, children 
     });
   };
   const common = { bucket, onClose: () => setOpen(undefined) };
-  const change = { ...common, folder, isVersioned: versioning === "on", onChanged };
+  const change = { ...common, folder, facts, onChanged };
   return (
     <>
       {children(act)}

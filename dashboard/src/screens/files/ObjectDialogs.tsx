@@ -15,7 +15,7 @@ import { folderRoute, isPlainPath, pathError, storageCommand } from "@/screens/f
 import { deleteObject, downloadObject } from "@/screens/files/objects";
 import { Preview } from "@/screens/files/Preview";
 import { navigate } from "@/shell/route";
-import type { StoredObject } from "@sdk/schema";
+import type { Bucket, StoredObject } from "@sdk/schema";
 
 export interface DialogProps {
   bucket: string;
@@ -23,14 +23,13 @@ export interface DialogProps {
 }
 
 export interface ChangeProps extends DialogProps {
-  isVersioned: boolean;
+  facts: Bucket | undefined;
   onChanged: () => void;
 }
 
-export function afterDeletion(isVersioned: boolean): string {
-  return isVersioned
-    ? "This bucket keeps old versions, which you can restore under Deleted files."
-    : "This cannot be undone.";
+export function afterDeletion(facts: Bucket | undefined): string {
+  if (facts?.versioning === "on") return "This bucket keeps old versions, which you can restore under Deleted files.";
+  return facts?.old_copies.enabled ? "For 7 days, you can undo this under Deleted files." : "This cannot be undone.";
 }
 
 export function DetailsDialog({ bucket, object, onClose }: DialogProps & { object: StoredObject }) {
@@ -67,7 +66,7 @@ export function DeleteObjectDialog(props: ChangeProps & { object: StoredObject }
   return (
     <ActionDialog
       title={`Delete ${object.key}?`}
-      description={`Its share links stop working. ${afterDeletion(props.isVersioned)}`}
+      description={`Its share links stop working. ${afterDeletion(props.facts)}`}
       command={storageCommand("rm", bucket, object.key)}
       submitLabel="Delete file"
       destructive
@@ -77,7 +76,8 @@ export function DeleteObjectDialog(props: ChangeProps & { object: StoredObject }
   );
 }
 
-export function VersioningDialog({ bucket, isVersioned, onChanged, onClose }: ChangeProps) {
+export function VersioningDialog({ bucket, facts, onChanged, onClose }: ChangeProps) {
+  const isVersioned = facts?.versioning === "on";
   const versioning = isVersioned ? "off" : "on";
   const perform = async () => {
     await call(api.PATCH("/v1/buckets/{bucket}", { params: { path: { bucket } }, body: { versioning } }));
@@ -89,8 +89,8 @@ export function VersioningDialog({ bucket, isVersioned, onChanged, onClose }: Ch
       title={`Turn ${versioning} versioning?`}
       description={
         isVersioned
-          ? "Files that you upload from now on cannot be restored once they are replaced or deleted. Existing versions stay."
-          : "Replaced and deleted files are kept, so that you can restore them. They count towards the bucket's quota."
+          ? "Files that you upload from now on get no versions when they are replaced or deleted. Existing versions stay."
+          : "Replaced and deleted files are kept until you delete their versions. They count towards the bucket's quota."
       }
       command={command("storage", "versioning", bucket, versioning)}
       submitLabel={`Turn ${versioning}`}

@@ -29,7 +29,6 @@ import type { ObjectPage } from "@sdk/schema";
 interface ListingProps {
   bucket: string;
   folder: string;
-  hasVersions: boolean;
   onAct: (action: ObjectAction) => void;
 }
 
@@ -197,7 +196,7 @@ function EntryRow(props: ListingProps & { entry: Entry; isSelected: boolean; onT
   );
 }
 
-function MenuItems({ folder, entry, hasVersions, onAct }: ListingProps & { entry: Entry }) {
+function MenuItems({ folder, entry, onAct }: ListingProps & { entry: Entry }) {
   const blocked = useBlocked("data");
   const object = typeof entry === "string" ? undefined : entry;
   const reason = blocked ?? (keyOf(entry) === folder ? "A marker moves with its folder." : undefined);
@@ -211,7 +210,7 @@ function MenuItems({ folder, entry, hasVersions, onAct }: ListingProps & { entry
     <>
       {item(Download, "Download", object ? { kind: "download", object } : { kind: "zip", entries: [entry] })}
       {object && item(Link2, "Share", { kind: "share", object })}
-      {object && hasVersions && item(History, "Versions", { kind: "versions", key: object.key })}
+      {object && item(History, "Versions", { kind: "versions", key: object.key })}
       {item(Pencil, "Rename", { kind: "rename", entry }, reason)}
       {item(FolderInput, "Move", { kind: "move", entries: [entry] }, reason)}
       {reason && <p className="max-w-52 px-2 pb-1.5 text-xs text-muted-foreground">{reason}</p>}

@@ -13,6 +13,7 @@ import { formatBytes } from "@/lib/format";
 import { storageCommand } from "@/screens/files/keys";
 import type { ChangeProps } from "@/screens/files/ObjectDialogs";
 import { downloadObject } from "@/screens/files/objects";
+import { downloadOldCopy } from "@/screens/files/oldCopies";
 import { RowButton } from "@/screens/files/RowButton";
 import { deleteVersion, restoreVersion, versionsOf } from "@/screens/files/versions";
 import type { ObjectVersion } from "@sdk/schema";
@@ -30,7 +31,9 @@ export function VersionsDialog({ objectKey, ...props }: ChangeProps & { objectKe
   const after = pages.at(-1)?.after ?? "";
   const state = useQuery(after, (signal) => versionsOf(bucket, objectKey, after, signal));
   const [request, setRequest] = useState<Request>();
-  const download = useAction((version: string) => downloadObject(bucket, objectKey, version));
+  const download = useAction((version: ObjectVersion) =>
+    version.old_copy ? downloadOldCopy(bucket, version) : downloadObject(bucket, objectKey, version.version),
+  );
   const newest = pages[0]?.newest ?? state.data?.versions[0];
   const next = state.data?.after;
   const onChanged = () => {
@@ -65,7 +68,7 @@ export function VersionsDialog({ objectKey, ...props }: ChangeProps & { objectKe
                     <VersionRow
                       key={version.version}
                       version={version}
-                      onDownload={() => void download.run(version.version)}
+                      onDownload={() => void download.run(version)}
                       onRequest={(verb) => setRequest({ verb, version, newest })}
                     />
                   ))}
@@ -104,7 +107,7 @@ function VersionRow(props: {
   onDownload: () => void;
   onRequest: (verb: Request["verb"]) => void;
 }) {
-  const { version: id, size_bytes, is_newest, modified_at } = props.version;
+  const { version: id, size_bytes, is_newest, modified_at, old_copy } = props.version;
   const size = size_bytes === null ? "" : formatBytes(size_bytes);
   const name = `version ${id}`;
   return (
@@ -113,6 +116,7 @@ function VersionRow(props: {
         <div className="flex flex-wrap items-center gap-x-2">
           {new Date(modified_at).toLocaleString()}
           {size_bytes === null ? <Badge>Deleted</Badge> : is_newest && <Badge tone="success">Current</Badge>}
+          {old_copy && <Badge>Kept until {new Date(old_copy.kept_until).toLocaleDateString()}</Badge>}
         </div>
         <div className="text-xs text-muted-foreground sm:hidden">{size}</div>
       </TableCell>
@@ -129,17 +133,14 @@ function VersionRow(props: {
   );
 }
 
-function Confirmation({ bucket, request, isVersioned, onChanged, onClose }: ChangeProps & { request: Request }) {
+function Confirmation({ bucket, request, onChanged, onClose }: ChangeProps & { request: Request }) {
   const { version, newest } = request;
   const isRestore = request.verb === "restore";
   const perform = async () => {
     await (isRestore ? restoreVersion : deleteVersion)(bucket, version, newest).finally(onChanged);
     return isRestore ? `Restored ${version.key}` : `Deleted a version of ${version.key}`;
   };
-  const losesContent = !isVersioned && newest.version === "null" && newest.size_bytes !== null;
-  const restoring = losesContent
-    ? "Versioning is off, so the file's current content is lost."
-    : "It becomes the file's current content. The other versions stay.";
+  const restoring = "It becomes the file's current content. The content that it replaces is kept too.";
   const deleting = `${version.is_newest ? "The version before it, if there is one, becomes current. " : ""}This cannot be undone.`;
   return (
     <ActionDialog
@@ -147,7 +148,7 @@ function Confirmation({ bucket, request, isVersioned, onChanged, onClose }: Chan
       description={isRestore ? restoring : deleting}
       command={storageCommand(isRestore ? "restore" : "rm", bucket, version.key, "--version", version.version)}
       submitLabel={isRestore ? "Restore version" : "Delete version"}
-      destructive={!isRestore || losesContent}
+      destructive={!isRestore}
       perform={perform}
       onClose={onClose}
     />

@@ -10,11 +10,12 @@ export const VERSIONS_PAGE = 100;
 const SCAN_PAGE = 1000;
 const SCAN_PAGES = 20;
 const DELETED_PAGE = 100;
+const LAST_CHARACTER = "\u{10ffff}";
 
 export interface DeletedFile {
   key: string;
-  /** The version that records the deletion. */
-  marker: ObjectVersion;
+  /** The delete marker, or else the newest old copy. */
+  newest: ObjectVersion;
   /** The last version with content. */
   last: ObjectVersion;
 }
@@ -46,24 +47,39 @@ export async function versionsOf(
   return { versions, after: versions.length === page.versions.length ? page.after : "" };
 }
 
-/** Find the deleted files under a prefix. Each of `rounds` allows 100 more files, or 20,000 more versions to search. */
-export async function findDeleted(bucket: string, prefix: string, rounds: number, signal: AbortSignal) {
-  const files: DeletedFile[] = [];
-  let marker: ObjectVersion | undefined;
+/**
+ * Find a folder's deleted files, and its subfolders that have some, whose names start with `filter`. Each of `rounds`
+ * allows 100 more of them, or 20,000 more versions to search.
+ */
+export async function findDeleted(bucket: string, folder: string, filter: string, rounds: number, signal: AbortSignal) {
+  const entries: (DeletedFile | string)[] = [];
+  let newest: ObjectVersion | undefined;
   let after = "";
   for (let pages = 0; pages < rounds * SCAN_PAGES; pages++) {
-    const page = await listVersions(bucket, prefix, after, SCAN_PAGE, signal);
+    const page = await listVersions(bucket, folder + filter, after, SCAN_PAGE, signal);
     for (const version of page.versions) {
-      if (version.is_newest) marker = version.size_bytes === null ? version : undefined;
-      if (marker?.key !== version.key || version.size_bytes === null) continue;
-      if (files.length === rounds * DELETED_PAGE) return { files, hasMore: true };
-      files.push({ key: version.key, marker, last: version });
-      marker = undefined;
+      const { key } = version;
+      if (newest?.key !== key) newest = version;
+      if (!isDeleted(newest) || version.size_bytes === null) continue;
+      const subfolder = key.slice(0, key.indexOf("/", folder.length) + 1);
+      const previous = entries.at(-1);
+      if (typeof previous === "object" && previous.key === key) {
+        if (version.modified_at > previous.last.modified_at) previous.last = version; // old copies are listed last
+      } else if (previous !== subfolder) {
+        if (entries.length === rounds * DELETED_PAGE) return { entries, hasMore: true };
+        entries.push(subfolder || { key, newest, last: version });
+      }
     }
     after = page.after;
     if (!after) break;
+    const found = entries.at(-1);
+    if (typeof found === "string" && newest?.key.startsWith(found)) after = `0/${found}${LAST_CHARACTER}`;
   }
-  return { files, hasMore: after !== "" };
+  return { entries, hasMore: after !== "" };
+}
+
+function isDeleted({ old_copy, size_bytes }: ObjectVersion): boolean {
+  return old_copy ? old_copy.cause !== "renamed" : size_bytes === null;
 }
 
 /** Make an old version current, unless the object's newest version is no longer `newest`. */

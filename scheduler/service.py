@@ -7,7 +7,7 @@ as copies; they fetch their own (`scheduler.bundles.mirror`).
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Awaitable, Callable, Container, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -391,11 +391,16 @@ class Scheduler:
         await self._ledger.wait_index(committed.index, deadline=deadline)
         return int(committed.detail)
 
-    async def settle_debts(self, wait: Callable[[float], Awaitable[None]]) -> None:
+    async def settle_debts(
+        self, wait: Callable[[float], Awaitable[None]], pinned: Callable[[], Collection[str]] = tuple
+    ) -> None:
         """For ever: hand sources that too few nodes have to another one, and drop those that no release names.
 
         Each node pays its own. It is woken by every change; the same nodes are asked again after a pause that doubles
         up to half a minute. The first one is short, because a returning node is alive before it can fetch a source.
+
+        Args:
+            pinned: Returns the sources that checkpoints need. It raises MissingError while they cannot be read.
         """
         asked: dict[str, tuple[Sequence[NodeId], float, float]] = {}
         while True:
@@ -411,7 +416,9 @@ class Scheduler:
                 asked[bundle] = (candidates, now, min(2 * pause_s, DEBT_RETRY_S) if is_repeated else DEBT_FIRST_RETRY_S)
                 await self._exchange.push(bundle, candidates, 1, deadline=now + PUSH_S)
             if self._ledger.age() < FRESH_S:  # an old copy does not name the sources of newer releases
-                await self._exchange.collect({release.bundle for release in self._ledger.state.releases.values()})
+                named = {release.bundle for release in self._ledger.state.releases.values()}
+                with suppress(MissingError):
+                    await self._exchange.collect({*named, *pinned()})
             due = (at + pause_s for _, at, pause_s in asked.values())
             await wait(min(due, default=trio.current_time() + DEBT_RETRY_S))
 

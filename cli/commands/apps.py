@@ -10,6 +10,7 @@ from cli.app_states import app_state
 from cli.commands import (
     app_copy,
     app_exec,
+    app_history,
     app_packages,
     app_ports,
     app_removal,
@@ -86,6 +87,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     summary = "stop an app, and delete its releases and domains; its data stays"
     app_removal.configure(_named(place, "remove", summary, app_removal.run, "freecloud apps remove web --dry-run"))
     removed_apps.add_verbs(place)
+    app_history.add_verbs(place)
     summary, example = "copy files to or from a replica", "freecloud apps cp web:/etc/app.ini ."
     app_copy.configure(verb(place, "cp", summary, app_copy.run, example))
     app_exec.configure(

@@ -46,7 +46,14 @@ def list_removed(options: argparse.Namespace) -> int:
         output.line(f"{app['name']}{project}{removed}")
         for text in (*map(_with_users, app["data"]), *key_lines(app)):
             output.line(f"  {text}")
-    if answer["apps"]:
+    with_data = {app["name"] for app in answer["apps"]}
+    for each in answer["restorable"]:
+        if with_data.isdisjoint(each["apps"]):
+            output.line(f"{each['name']}, removed at {each['removed_at']}")
+            output.line("  no data; its release and secrets stay for a week")
+    if answer["restorable"]:
+        output.note("bring one back with `freecloud apps restore NAME`, or delete it with `freecloud apps purge NAME`")
+    elif answer["apps"]:
         output.note("deploy one again to get it all back, or delete it with `freecloud apps purge NAME`")
     else:
         output.note("no removed app holds data")
@@ -81,6 +88,7 @@ def _purge_lines(answer: AppsPurged, deletes: str, keeps: str) -> Iterator[str]:
     for app in answer["apps"]:
         for text in key_lines(app):
             yield f"{deletes} {text} of {app['name']}"
+    yield f"{deletes} the checkpoints of {answer['name']}"
 
 
 def _with_users(data: KeptData) -> str:

@@ -16,6 +16,7 @@ from mesh.errors import UsageError
 from mesh.text_files import text_of
 
 if TYPE_CHECKING:
+    from daemon.documents.checkpoints import AppHistory
     from daemon.documents.credentials import SecretChanged, Secrets, SecretsDiscarded
 
 INPUT_BYTES_MAX = 1024 * 1024
@@ -39,6 +40,22 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     discard = verb(place, "discard", summary, discard_pending, "freecloud secrets discard --app shop")
     about(discard, "name", "secret", nargs="?", help="secret name (default: all that are pending)")
     about(discard, "--app", "app", required=True, help="the app; it keeps the values of its stable release")
+    summary = "let a clone keep the original's values of secrets"
+    confirm = verb(place, "confirm", summary, confirm_secrets, "freecloud secrets confirm SMTP_URL --app shop-staging")
+    about(confirm, "name", "secret", nargs="+", help="secret name, as `freecloud apps history` lists it")
+    about(confirm, "--app", "app", required=True, help="the clone")
+
+
+def confirm_secrets(options: argparse.Namespace) -> int:
+    path = f"/v1/apps/{segment(options.app)}/confirmed-secrets"
+    answer: AppHistory = client_of(options).post(path, {"secrets": options.name})
+    if options.json:
+        output.result(answer)
+    elif left := answer["unconfirmed_secrets"]:
+        output.line(f"{answer['name']} still waits for {', '.join(left)}")
+    else:
+        output.line(f"all secrets of {answer['name']} are confirmed, and it can be started")
+    return 0
 
 
 def set_secret(options: argparse.Namespace) -> int:

@@ -7,6 +7,7 @@ from daemon.apps.git.service import GitService
 from daemon.apps.images.service import ImageService
 from daemon.apps.packages.locks import Locks
 from daemon.apps.ports.service import PublishedPorts
+from daemon.apps.projects.histories import Histories
 from daemon.apps.volumes.service import VolumeService
 from daemon.audit.service import AuditLog
 from daemon.cluster.core import NodeCore
@@ -50,3 +51,4 @@ class AppComponents(NodeCore):
     sql_history: SqlHistory
     sleep: SleepService
     audit: AuditLog
+    checkpoints: Histories

@@ -12,6 +12,7 @@ from daemon.accounts import store as accounts
 from daemon.apps.domains.ownership import custom_domains
 from daemon.apps.git.service import FOLLOW
 from daemon.apps.projects import CHECKPOINTS_PREFIX, RECORD_PREFIX
+from daemon.apps.projects.checkpoints import LEVEL as CHECKPOINTS_LEVEL
 from daemon.apps.projects.members import all_projects
 from daemon.apps.projects.processes import process_apps
 from daemon.audit import entries as audit
@@ -34,9 +35,9 @@ from scheduler.manifest.servers import SERVERS
 from scheduler.shared_databases import check_removable, databases_in_use
 
 
-async def remove_app(services: AppComponents, name: str) -> AppRemoved:
+async def remove_app(services: AppComponents, name: str, *, can_undo: bool = False) -> AppRemoved:
     """Remove an app with its processes, and revoke its credentials. Its secrets and settings stay with its data."""
-    (removed,) = await prepare_removals(services, [name])
+    (removed,) = await prepare_removals(services, [name], can_undo=can_undo)
     deadline = change_deadline(services)
     await _end_automatic_deploys(services, name, deadline)
     for process in process_apps(services.ledger.state, name):
@@ -63,8 +64,14 @@ async def remove_app(services: AppComponents, name: str) -> AppRemoved:
     return removed
 
 
-async def prepare_removals(services: AppComponents, names: Sequence[str]) -> list[AppRemoved]:
-    """Give volumes to the data that these apps have written elsewhere, and then describe their removal."""
+async def prepare_removals(
+    services: AppComponents, names: Sequence[str], *, can_undo: bool = False
+) -> list[AppRemoved]:
+    """Give volumes to the data that these apps have written elsewhere, and then describe their removal.
+
+    Args:
+        can_undo: Take a checkpoint from which a restore can bring the apps back.
+    """
     await services.ledger.read_barrier(deadline=change_deadline(services))
     previews = [describe_removal(services, name, along_with=names) for name in names]  # a refusal changes nothing
     for preview in previews:
@@ -72,7 +79,14 @@ async def prepare_removals(services: AppComponents, names: Sequence[str]) -> lis
             await check_replicas_may_end(services, app)
             await services.volumes.written.keep_if_possible(app)
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    return await describe_removals(services, names)
+    previews = await describe_removals(services, names)
+    if can_undo:
+        from daemon.deploys.checkpoints.triggers import save_before_removal
+
+        apps = [app for each in previews for app in (each["name"], *each["effects"].get("processes", ()))]
+        if warnings := await save_before_removal(services, apps):
+            previews[0]["warnings"] = [*previews[0].get("warnings", ()), *warnings]
+    return previews
 
 
 async def _keep_record(services: AppComponents, name: str) -> None:
@@ -137,9 +151,12 @@ def _tokens_for(services: AppComponents, name: str) -> list[ApiToken]:
 
 
 async def _forget_project(services: AppComponents, name: str, deadline: float) -> None:
-    """Delete a project's record, and its checkpoints with the values of its variables, along with its last app."""
+    """Delete a project's record along with its last app. Its checkpoints stay only if they can bring it back."""
     state, project = services.ledger.state, services.scheduler.manifest_of(name).project or name
-    for record in (CHECKPOINTS_PREFIX + project, RECORD_PREFIX + project):
+    records = [RECORD_PREFIX + project]
+    if not GATE.allows(CHECKPOINTS_LEVEL):
+        records.append(CHECKPOINTS_PREFIX + project)
+    for record in records:
         if record in state.secrets and all_projects(state).get(project, {}).keys() <= {name}:
             with suppress(MissingError):  # removed meanwhile
                 await services.ledger.propose(RemoveSecret(record), deadline=deadline)

@@ -17,6 +17,7 @@ from daemon.apps.volumes.mounts import check_sharing
 from daemon.apps.volumes.warnings import current_view, release_notices
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_app
+from daemon.deploys.checkpoints.pending import check_not_restoring
 from daemon.deploys.components import AppComponents
 from daemon.deploys.processes.rollbacks import main_release_for, rollback_warnings
 from daemon.deploys.processes.unfinished import Unfinished, write_unfinished
@@ -52,6 +53,7 @@ async def roll_back_app(services: AppComponents, principal: Principal, request: 
     """Start a rollback, or only describe it. It does not wait for the replicas."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
     state, name = services.ledger.state, request.app
+    check_not_restoring(services, name, "roll back")
     app = state.apps.get(name)
     target = app and state.releases.get((name, app.previous_stable if request.to is None else request.to))
     main = main_app_of(state, name)
@@ -116,7 +118,7 @@ async def _start(services: AppComponents, request: RollbackRequest, planned: Ret
     roll_back = partial(services.scheduler.rollback, name, planned.release.number, deadline=change_deadline(services))
     try:
         if FOLLOW + name in services.ledger.state.secrets:
-            await _pause_following(services, name, roll_back)
+            await pause_following(services, name, roll_back)
         else:
             await roll_back()
     except FreecloudError as error:
@@ -148,7 +150,7 @@ async def _restore_only(services: AppComponents, request: RollbackRequest, curre
     return answer
 
 
-async def _pause_following(services: AppComponents, app: str, roll_back: Callable[[], Awaitable[int]]) -> int:
+async def pause_following(services: AppComponents, app: str, roll_back: Callable[[], Awaitable[int]]) -> int:
     """Pause following before a rollback, so that no commit in progress overtakes it. Undo that if it is refused."""
     was_active = False
 

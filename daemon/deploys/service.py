@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from daemon.apps.git.follower import Deployer
     from daemon.deploys.caller import Caller
     from daemon.deploys.catalog.requests import CatalogRequest
+    from daemon.deploys.checkpoints.clones import CloneRequest
+    from daemon.deploys.checkpoints.pending import RestoreRequest
     from daemon.deploys.components import AppComponents
     from daemon.deploys.git import GitDeployment
     from daemon.deploys.projects.requests import ProjectDeployment
@@ -63,13 +65,23 @@ class DeployService:
 
         return self._jobs.start(caller, await accept_project(self._services, caller, deployment))
 
-    async def roll_back_project(
-        self, caller: Caller, project: str, to: int | None = None, *, keep_data: bool = False
-    ) -> DeployJob[ProjectLine]:
-        """Return a project to the checkpoint `to`, or to the default one."""
-        from daemon.deploys.projects.rollbacks import accept_rollback
+    async def restore(self, caller: Caller, request: RestoreRequest) -> DeployJob[ProjectLine]:
+        """Return an app or a project to a checkpoint."""
+        from daemon.deploys.checkpoints.restores import accept_restore
 
-        return self._jobs.start(caller, await accept_rollback(self._services, project, to, keep_data=keep_data))
+        return self._jobs.start(caller, await accept_restore(self._services, request))
+
+    async def clone(self, caller: Caller, request: CloneRequest) -> DeployJob[ProjectLine]:
+        """Copy an app or a project with its data."""
+        from daemon.deploys.checkpoints.clones import accept_clone
+
+        return self._jobs.start(caller, await accept_clone(self._services, request))
+
+    async def take_checkpoint(self, caller: Caller, group: str) -> DeployJob[ProjectLine]:
+        """Save the present state of an app or a project."""
+        from daemon.deploys.checkpoints.triggers import accept_checkpoint
+
+        return self._jobs.start(caller, accept_checkpoint(self._services, group))
 
     async def switch_project(self, caller: Caller, project: str, action: Action) -> DeployJob[ProjectLine]:
         """Stop, start or restart all services of a project."""

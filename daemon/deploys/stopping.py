@@ -1,9 +1,10 @@
-"""Stops an app and waits for its replicas to exit."""
+"""Starts an app, or stops it and waits for its replicas to exit."""
 
 from __future__ import annotations
 
 import trio
 
+from daemon.apps.projects import RESTORE_PREFIX, UNCONFIRMED_PREFIX
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
 from daemon.deploys.components import AppComponents
@@ -13,6 +14,18 @@ from daemon.documents.apps import AppStopped
 
 EXIT_WAIT_S = 15.0
 """Longer than the default `stop.grace`, and shorter than a client's timeout."""
+
+
+async def start(services: AppComponents, name: str) -> bool:
+    """Start a stopped app for a user. Return False if it was running."""
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    if any(each.startswith((RESTORE_PREFIX, UNCONFIRMED_PREFIX)) for each in services.ledger.state.secrets):
+        from daemon.deploys.checkpoints.confirmations import check_confirmed
+        from daemon.deploys.checkpoints.pending import check_not_restoring
+
+        check_not_restoring(services, name, "start")
+        await check_confirmed(services, name)
+    return await services.scheduler.switch(name, stop=False, deadline=change_deadline(services))
 
 
 async def stop(services: AppComponents, name: str) -> AppStopped:

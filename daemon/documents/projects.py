@@ -9,6 +9,7 @@ from daemon.documents.removed_apps import KeptApp
 from daemon.documents.volumes import Volume
 
 FolderChoice = Literal["import", "ship", "empty"]
+CheckpointReason = Literal["deploy", "rollback", "settings", "removal", "daily", "manual", "copy"]
 ServiceState = Literal["healthy", "completed", "unchanged", "stopped", "rolled-back", "failed", "skipped", "removed"]
 
 
@@ -85,18 +86,22 @@ class ProjectLine(TypedDict):
 
 
 class ProjectCheckpoint(TypedDict):
-    """The saved releases, variables and volumes of a project."""
+    """The saved releases, secrets and data of an app or a project."""
 
-    number: int  # Value for a rollback's `to`
+    number: int  # Value for `to` in a restore or a rollback
     created_at: str  # Time when it was taken (ISO 8601, UTC)
-    before: Literal["deploy", "rollback"]  # The change that followed it
+    before: CheckpointReason  # The change that followed it, or why else it was taken
+    title: str  # The same in words, such as "before a deploy"
+    releases: dict[str, int]  # The release of each app
+    data: list[str]  # The data that it holds, such as "the bucket photos"; empty if it holds only releases and secrets
+    gaps: list[str]  # Why it is incomplete, one sentence each; empty if it is complete
 
 
 class RolledBackService(TypedDict):
     """The effect of a project's rollback on one app."""
 
     app: str  # App name
-    action: Literal["keep", "roll-back", "remove", "stop"]  # An app that is newer is removed or stopped
+    action: Literal["keep", "roll-back", "remove", "stop", "create"]  # A newer app is removed or stopped
     release: int  # Its current release
     to: int | None  # Its release in the checkpoint; null if the app is newer
     changes: list[str]  # The settings that differ in that release, one line each
@@ -107,18 +112,21 @@ class RestoredVolumes(TypedDict):
 
     app: str  # App that owns them
     volumes: list[str]  # Their names
-    snapshot: int  # Number of the snapshot
+    snapshot: int  # Number of the snapshot; 0 for the content of a backup
 
 
 class ProjectRollback(TypedDict):
-    """A preview of a project's rollback."""
+    """A preview of a project's rollback, or of the restore of an app or a project."""
 
-    name: str  # Project name
+    name: str  # Name of the project or the app
     checkpoint: ProjectCheckpoint  # The one to return to
     checkpoints: list[ProjectCheckpoint]  # All that are kept, newest first
     services: list[RolledBackService]  # Sorted by app
     volumes: list[RestoredVolumes]  # Empty with `keep_data`
     databases: list[str]  # The managed PostgreSQL databases that are restored; empty with `keep_data`
+    tables: list[str]  # The apps whose tables in the built-in engine are restored; empty with `keep_data`
+    buckets: list[str]  # The buckets whose files are restored; empty with `keep_data`
+    secrets: list[str]  # The secrets that differ and are restored, as APP/NAME, or as NAME for one of the mesh
     losses: list[str]  # What is undone or removed, one sentence each
     warnings: list[str]  # What cannot be brought back, and what is opened to visitors, one sentence each
 

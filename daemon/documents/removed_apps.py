@@ -30,10 +30,20 @@ class KeptApp(TypedDict):
     answers: dict[str, str]  # Its answers to the entry's questions, except secret ones; needs the scope `deploy`
 
 
-class RemovedApps(TypedDict):
-    """The removed apps that still hold data."""
+class RestorableApp(TypedDict):
+    """A removed app or project that a restore can bring back."""
 
-    apps: list[KeptApp]  # Sorted by name
+    name: str  # Name of the app or the project
+    apps: list[str]  # Its removed apps
+    checkpoint: int  # The checkpoint from before the removal
+    removed_at: str  # Time of the removal (ISO 8601, UTC)
+
+
+class RemovedApps(TypedDict):
+    """The removed apps that still hold data, or that can be restored."""
+
+    apps: list[KeptApp]  # Those with data, sorted by name
+    restorable: list[RestorableApp]  # With or without data, sorted by name
 
 
 class AppsPurged(TypedDict):

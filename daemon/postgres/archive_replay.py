@@ -12,7 +12,7 @@ import secrets
 import shutil
 import stat
 import tarfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path, PurePosixPath
 
@@ -87,11 +87,14 @@ class Scratch:
         self._feed = context.programs.root / "jobs" / secrets.token_hex(8)
 
     @asynccontextmanager
-    async def server(self, until: str = "") -> AsyncIterator[Postmaster]:
-        """Provide a writable server with the commits up to a time, or with all. The caller deletes `data`.
+    async def server(self, target: Mapping[str, str] | None = None) -> AsyncIterator[Postmaster]:
+        """Provide a writable server with the commits up to a target, or with all. The caller deletes `data`.
+
+        Args:
+            target: Settings such as `recovery_target_time`.
 
         Raises:
-            TargetNotReached: The archive ends before the first commit after that time.
+            TargetNotReached: The archive ends before the first commit after the target.
         """
         context = self._context
         check_space(context, self._replay)
@@ -101,7 +104,7 @@ class Scratch:
             began = trio.current_time()
             with disk_errors("cannot unpack the base backup"), trio.move_on_after(REPLAY_MS_MAX / 1000) as unpacking:
                 await self._unpack()
-                await trio.to_thread.run_sync(self._prepare, until)
+                await trio.to_thread.run_sync(self._prepare, target or {})
             if unpacking.cancelled_caught:
                 raise _too_slow()
             port, files = context.programs.free_port(), self._feed
@@ -133,7 +136,7 @@ class Scratch:
         async with aclosing(self._store.read_base(base)) as pieces:
             await trio.to_thread.run_sync(unpack, BlockingReader(counted()), self._feed / "data")
 
-    def _prepare(self, until: str) -> None:
+    def _prepare(self, target: Mapping[str, str]) -> None:
         """Hand the unpacked directory over to PostgreSQL's user, and write the configuration."""
         unpacked = self._feed / "data"
         (unpacked / "standby.signal").unlink(missing_ok=True)
@@ -146,7 +149,7 @@ class Scratch:
         settings = SETTINGS | {
             "restore_command": '/bin/sh "$FEED/fetch" %f %p',
             "recovery_target_timeline": str(self._replay.history.timeline),
-            "recovery_target_time": until,
+            **target,
         }
         configuration = "".join(f"{name} = '{value}'\n" for name, value in settings.items())
         for name, text in (("postgresql.conf", configuration), ("pg_hba.conf", HBA), ("fetch", FETCH)):

@@ -1,12 +1,10 @@
 """Dumps and loads managed databases from any node. The work runs on the primary's node, at the end of a tunnel.
 
-The tunnel carries frames: a type byte, a length and a payload. A stream of DATA frames ends with an END frame or an
-error, so one that breaks off never looks complete.
+A stream of DATA frames ends with an END frame or an error, so one that breaks off never looks complete.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -16,6 +14,7 @@ import trio
 
 from consensus.ledger.features.replica_sets import Member
 from daemon.base.clock import deadline_in
+from daemon.base.frames import FRAME_BYTES_MAX, Frames
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.dump_settings import read_settings
 from daemon.postgres.dump_tools import PREPARE_S, Give, Take, outcome_unknown, run_dump, run_load
@@ -34,14 +33,11 @@ from mesh.errors import (
     ProtocolError,
     UnavailableError,
 )
-from mesh.link.methods import FAILURE, failure_of, rebuilt
 from mesh.rpc.tunnel import Tunnel
 from scheduler.postgres.model import MESSAGES
 from scheduler.volumes.tools.workers import background
 
-FRAME = struct.Struct(">cI")
-READY, DATA, END, ERROR = b"R", b"D", b"E", b"X"
-FRAME_BYTES_MAX = 256 * 1024
+READY, DATA, END = b"R", b"D", b"E"
 
 OPEN_S = 15.0
 STALL_S = 600.0
@@ -214,7 +210,7 @@ async def serve(node: PostgresNode, header: bytes, tunnel: Tunnel) -> None:
             await frames.send(END, MESSAGES.encode(Loaded(load.tables.total, load.session.loaded_rows, *notes)))
     except FreecloudError as error:
         with suppress(FreecloudError), trio.move_on_after(OPEN_S):  # the caller has left
-            await frames.send(ERROR, failure_of(error)[len(FAILURE) :])
+            await frames.send_error(error)
             while await frames.take():  # closing first could discard the error
                 continue
 
@@ -257,11 +253,11 @@ async def _while_primary(context: PostgresContext, primary: Member, what: str) -
         raise UnavailableError(what, why="the PostgreSQL primary changed", hint="try again", code=UNAVAILABLE)
 
 
-class _Frames:
+class _Frames(Frames):
     """One end of a dump's tunnel."""
 
     def __init__(self, tunnel: Tunnel) -> None:
-        self._tunnel = tunnel
+        super().__init__(tunnel, _broken)
 
     async def give(self, piece: bytes) -> None:
         for start in range(0, len(piece), FRAME_BYTES_MAX):
@@ -280,34 +276,6 @@ class _Frames:
         with trio.move_on_after(STALL_S):
             return await self.take()
         raise DeadlineError("the dump stopped arriving", why=f"timed out after {STALL_S:g} s")
-
-    async def send(self, kind: bytes, payload: bytes = b"") -> None:
-        try:
-            await self._tunnel.send_all(FRAME.pack(kind, len(payload)) + payload)
-        except (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise _broken() from error
-
-    async def receive(self) -> tuple[bytes, bytes]:
-        """Return a frame's type and payload, or raise the other side's error."""
-        kind, length = FRAME.unpack(await self._read(FRAME.size))
-        if length > FRAME_BYTES_MAX:
-            raise ProtocolError(f"a frame of a dump has {length} bytes")
-        payload = await self._read(length)
-        if kind == ERROR:
-            raise rebuilt(payload)
-        return kind, payload
-
-    async def _read(self, count: int) -> bytes:
-        received = bytearray()
-        while len(received) < count:
-            try:
-                piece = await self._tunnel.receive_some(count - len(received))
-            except (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise _broken() from error
-            if not piece:
-                raise _broken()
-            received += piece
-        return bytes(received)
 
 
 def _broken() -> UnavailableError:

@@ -7,7 +7,7 @@ transaction. A record on this node's disk names it meanwhile, so that `restore_r
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -74,7 +74,12 @@ async def prepare_restore(node: PostgresNode, instances: Instances, source: str,
         raise UsageError(f"{source[:60]!r} is not the name of a PostgreSQL database of this mesh")
     await check_unused(context, instances, target)
     check_idle(node)
-    now = None
+    return await prepare_replay(node, source, moment, target)
+
+
+async def prepare_replay(node: PostgresNode, source: str, moment: datetime | timedelta, target: str = "") -> Restore:
+    """Check that the archive reaches a moment, and that this node has room to replay it."""
+    context, now = node.context, None
     with trio.move_on_after(QUERY_S):
         async with node.router.session() as session:
             now = EPOCH + timedelta(microseconds=int(await session.value(NOW)))
@@ -93,13 +98,8 @@ async def run_restore(node: PostgresNode, instances: Instances, restore: Restore
     check_idle(node)
     node.restoring = target
     try:
-        replay = restore.replay
-        if replay.is_open:
-            show("archiving the latest WAL")
-            await _archive_latest(node, is_needed=replay.until_ms < _ms(restore.at) + PAST_MS)
-            replay = await _choose_replay(context, restore.at, restore.now)
-        async with _replayed(context, replay, restore.at, show) as port:
-            extensions = await _open_source(context, port, restore)
+        async with replayed(node, restore, {"recovery_target_time": restore.at.isoformat(" ")}, show) as port:
+            extensions = await open_source(context, port, restore)
             async with local_session(port, context.password(), source) as session:
                 locale = await read_locale(session, source)
                 unlogged = [
@@ -170,18 +170,23 @@ async def _archive_latest(node: PostgresNode, *, is_needed: bool) -> None:
 
 
 @asynccontextmanager
-async def _replayed(context: PostgresContext, replay: Replay, at: datetime, show: Show) -> AsyncIterator[int]:
-    """Provide the port of a scratch server that has the commits up to a time."""
+async def replayed(node: PostgresNode, restore: Restore, target: Mapping[str, str], show: Show) -> AsyncIterator[int]:
+    """Provide the port of a scratch server that has the commits up to a recovery target."""
+    context, replay = node.context, restore.replay
+    if replay.is_open:
+        show("archiving the latest WAL")
+        await _archive_latest(node, is_needed=replay.until_ms < _ms(restore.at) + PAST_MS)
+        replay = await _choose_replay(context, restore.at, restore.now)
     async with context.programs.job() as work, AsyncExitStack() as stack:
         scratch = Scratch(context, replay, work / "data", show)
         try:
-            postmaster = await stack.enter_async_context(scratch.server(at.isoformat(" ")))
+            postmaster = await stack.enter_async_context(scratch.server(target))
         except TargetNotReached:  # so every archived commit is wanted
             postmaster = await stack.enter_async_context(scratch.server())
         yield postmaster.port
 
 
-async def _open_source(context: PostgresContext, port: int, restore: Restore) -> list[str]:
+async def open_source(context: PostgresContext, port: int, restore: Restore) -> list[str]:
     """Let the scratch server admit sessions to the database. Return its extensions that needed a superuser."""
     source, at = restore.source, format_moment(restore.at)
     async with local_session(port, context.password()) as session:

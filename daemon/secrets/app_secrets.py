@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Container, Iterable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
+from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
 from consensus.ledger.records import Release, ReleaseState
 from daemon.base.clock import wall_ms
 from daemon.secrets import earlier_values
 from daemon.secrets.earlier_values import EARLIER_SECRETS, EarlierValue, ReleaseId
+from daemon.secrets.records import delete_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, DamagedError, ExhaustedError, FailedError, FreecloudError, MissingError
 from scheduler.manifest.app_secrets import APP_SECRETS, batch_name, batch_numbers
@@ -79,9 +79,9 @@ async def remove_app_secrets(ledger: Ledger, app: str, *, deadline: float) -> No
     try:
         await ledger.read_barrier(deadline=deadline)
         for number in _stored(ledger, app):
-            await _delete(ledger, _record_name(app, number), deadline)
+            await delete_secret(ledger, _record_name(app, number), deadline=deadline)
         if EARLIER_SECRETS + app in ledger.state.secrets:
-            await _delete(ledger, EARLIER_SECRETS + app, deadline)
+            await delete_secret(ledger, EARLIER_SECRETS + app, deadline=deadline)
     except FreecloudError as error:
         what = f"{app} was removed, but its secrets may still be stored"
         raise FailedError(what, why=str(error), hint=f"see `freecloud secrets list --app {app}`") from error
@@ -107,6 +107,10 @@ class AppSecrets:
     def active(self, app: str) -> dict[str, str]:
         """Return the values that the app's stable release has."""
         return _values(self._active(app, self._records(app)))
+
+    def active_variables(self, app: str) -> Variables:
+        """Return those values with their origins."""
+        return _live(self._active(app, self._records(app)))
 
     def in_use(self, app: str) -> Variables:
         """Return the secrets of the app's stable release, and the pending ones that have no value there."""
@@ -230,9 +234,9 @@ class AppSecrets:
         """Give the app's next release these values in place of all earlier ones from a compose file."""
         await self._stage(app, lambda records: _from_compose(records, values), deadline)
 
-    async def restore_compose(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
-        """Give every release these values in place of those from a compose file, and drop all pending ones."""
-        await self._change(app, lambda records: {MAIN: _live(_from_compose({MAIN: records[MAIN]}, values))}, deadline)
+    async def replace_all(self, app: str, variables: Mapping[str, Variable], *, deadline: float) -> None:
+        """Give every release exactly these secrets, and drop all pending ones."""
+        await self._change(app, lambda records: {MAIN: dict(variables)}, deadline)
 
     async def _stage(self, app: str, wanted: Callable[[Records], Variables], deadline: float) -> None:
         def staged(records: Records) -> Records:
@@ -404,7 +408,7 @@ class AppSecrets:
         for number in marks:
             is_needed = (has_values or app in ledger.state.apps) if number == MAIN else after.get(number)
             if not is_needed:
-                await _delete(ledger, _record_name(app, number), deadline)
+                await delete_secret(ledger, _record_name(app, number), deadline=deadline)
         return True
 
 
@@ -420,12 +424,6 @@ def _stored(ledger: Ledger, app: str) -> list[int]:
     """List an app's records: the batches, oldest first, and then the main one."""
     names = ledger.state.secrets
     return batch_numbers(app, names) + ([MAIN] if APP_SECRETS + app in names else [])
-
-
-async def _delete(ledger: Ledger, name: str, deadline: float) -> None:
-    with suppress(MissingError):  # another client deleted it
-        committed = await ledger.propose(RemoveSecret(name), deadline=deadline)
-        await ledger.wait_index(committed.index, deadline=deadline)
 
 
 def _without(records: Records, names: Container[str]) -> Records:

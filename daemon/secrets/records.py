@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from consensus.ledger.ledger import Ledger
-from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
+from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
-from mesh.errors import ConflictError
+from mesh.errors import ConflictError, MissingError
 
 ATTEMPTS = 10
 
@@ -40,3 +41,10 @@ async def change_secret(
         await ledger.wait_index(committed.index, deadline=deadline)
         return changed
     raise ConflictError(f"cannot change the record {name}", why="other nodes keep changing it")
+
+
+async def delete_secret(ledger: Ledger, name: str, *, deadline: float) -> None:
+    """Delete a record, unless another node has."""
+    with suppress(MissingError):
+        committed = await ledger.propose(RemoveSecret(name), deadline=deadline)
+        await ledger.wait_index(committed.index, deadline=deadline)

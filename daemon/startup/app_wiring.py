@@ -30,6 +30,7 @@ from daemon.apps.packages.source import package_source
 from daemon.apps.ports.app_access import AppAccess
 from daemon.apps.ports.other_nodes import OtherNodes
 from daemon.apps.ports.service import PublishedPorts
+from daemon.apps.projects.histories import Histories
 from daemon.apps.volumes.service import VolumeService
 from daemon.audit.service import AuditLog
 from daemon.backup import MARKER as RESTORE_MARKER
@@ -626,6 +627,7 @@ class AppServices:
         self._alerts = AlertService(core, self._exports, sources)
 
     def _make_app_components(self, mesh: MeshComponents) -> AppComponents:
+        checkpoints = Histories(self._core.ledger, self._core.keys)
         return AppComponents(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
             bundles=self._bundles,
@@ -645,7 +647,8 @@ class AppServices:
             domains=self._domains,
             files=self._storage.files,
             instances=self._instances,
-            sql_history=SqlHistory(self._core, self._storage.files, self._instances),
+            sql_history=SqlHistory(self._core, self._storage.files, self._instances, checkpoints.points),
+            checkpoints=checkpoints,
             sleep=self._sleep,
             audit=AuditLog(self._core, self._exports, mesh.server),
         )

@@ -33,6 +33,7 @@ from daemon.api.apps import shares as host_shares
 from daemon.api.apps import stop_hooks as app_stops
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.catalog import routes as catalog
+from daemon.api.checkpoints import routes as checkpoints
 from daemon.api.cluster import (
     allowances,
     disk,
@@ -73,9 +74,11 @@ from daemon.apps.git.service import CREDENTIAL as GIT_CREDENTIAL
 from daemon.apps.git.service import FOLLOW as GIT_FOLLOW
 from daemon.apps.networks import status as network_status
 from daemon.apps.networks.directory import keep_directory
-from daemon.apps.projects import CHECKPOINTS_PREFIX as PROJECT_CHECKPOINTS
+from daemon.apps.projects import CHECKPOINTS_PREFIX as CHECKPOINTS
 from daemon.apps.projects import LOCK_PREFIX as PROJECT_LOCK
 from daemon.apps.projects import RECORD_PREFIX as PROJECT_RECORD
+from daemon.apps.projects import RESTORE_PREFIX as PENDING_RESTORE
+from daemon.apps.projects import UNCONFIRMED_PREFIX as UNCONFIRMED_SECRETS
 from daemon.apps.projects import UNFINISHED_PREFIX as UNFINISHED_RELEASE
 from daemon.backup import MANUAL as MANUAL_BACKUP
 from daemon.backup import MARKER as RESTORE_MARKER
@@ -83,9 +86,9 @@ from daemon.backup.schedule.messages import RECORD as SCHEDULE
 from daemon.backup.secret_kinds import Treatment
 from daemon.base.clock import wall_ms
 from daemon.dashboard import sign_in_api
+from daemon.deploys.checkpoints import upkeep
 from daemon.deploys.job_records import PREFIX as DEPLOY_RECORD
 from daemon.deploys.processes.unfinished import finish_releases
-from daemon.deploys.projects.dump_cleanup import keep_dumps_pruned
 from daemon.deploys.removed import PREFIX as REMOVED_APP
 from daemon.deploys.removed.expiry import expire_records
 from daemon.deploys.url_restarts import follow_urls
@@ -146,7 +149,9 @@ FEATURES = (
         app_tasks={
             "replica events": lambda s: partial(watch_replicas, s.views.view, s.change_signal.reader(), s.events.add),
             "app URLs": lambda s: partial(follow_urls, s),
-            "source copies": lambda s: partial(s.scheduler.settle_debts, s.change_signal.reader()),
+            "source copies": lambda s: partial(
+                s.scheduler.settle_debts, s.change_signal.reader(), s.checkpoints.bundles
+            ),
             "source mirror": lambda s: partial(s.scheduler.mirror_sources, s.change_signal.reader()),
         },
         warnings={
@@ -196,11 +201,20 @@ FEATURES = (
     Feature(
         "compose projects",
         projects.OPERATIONS,
-        tasks={"dumps of checkpoints": lambda s: partial(keep_dumps_pruned, s)},
         secret_kinds={
             PROJECT_LOCK: Treatment.LEFT_OUT,  # it lasts only as long as a deploy
             PROJECT_RECORD: Treatment.AFTER_APPS,
-            PROJECT_CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content
+        },
+    ),
+    Feature(
+        "checkpoints",
+        checkpoints.OPERATIONS,
+        tasks={"checkpoints": lambda s: partial(upkeep.keep_checkpoints, s)},
+        warnings={"checkpoints": upkeep.status_warnings},
+        secret_kinds={
+            CHECKPOINTS: Treatment.LEFT_OUT,  # they name snapshots, and a backup has only the newest content
+            PENDING_RESTORE: Treatment.LEFT_OUT,
+            UNCONFIRMED_SECRETS: Treatment.AFTER_APPS,
         },
     ),
     Feature("the catalog", catalog.OPERATIONS),  # an installation is a project, and a backup has its apps

@@ -212,5 +212,10 @@ def _without_found(manifest: Manifest) -> Manifest:
 
 def check_consistent(manifest: Manifest, written: str) -> None:
     """Raise ManifestError if the stored settings contradict a release's app.yaml."""
+    parse(combined_text(manifest, written))
+
+
+def combined_text(manifest: Manifest, written: str) -> str:
+    """Return a release's app.yaml with its stored settings applied."""
     flat = {**AppYaml(written).settings, **dict(manifest.stored)}
-    parse(unflatten(manifest.name, {key: value for key, value in flat.items() if value is not None}))
+    return unflatten(manifest.name, {key: value for key, value in flat.items() if value is not None})

@@ -111,7 +111,8 @@ def check_return(state: LedgerState, planned: Return) -> None:
     """Refuse a release that never ran, whose data is gone or taken, or that cannot have what stays in force."""
     release, manifest = planned.release, planned.manifest
     what = f"cannot roll back {release.app} to release {release.number}"
-    if manifest.release_command and release.number not in state.runs.of(release.app).released:
+    is_stored = (release.app, release.number) in state.releases  # a checkpoint may have one that was dropped
+    if manifest.release_command and is_stored and release.number not in state.runs.of(release.app).released:
         why = "its release command did not succeed"
         raise RefusedError(what, why=why, hint="deploy that version again", code="app.unreleased")
     check_shared_database(state, manifest)

@@ -75,7 +75,7 @@ def volumes_to_save(record: AppVolumes, specs: Mapping[str, VolumeSpec], reason:
     if reason in (Reason.RESTORE, Reason.MOVE) and record.operation is not None:
         return [volume for volume in record.volumes if volume.name in record.operation.names]
     present = [volume for volume in record.volumes if not volume.is_stranded]
-    if reason not in (Reason.SCHEDULE, Reason.CHANGE, Reason.DEPLOY):
+    if reason not in (Reason.SCHEDULE, Reason.CHANGE, Reason.DEPLOY, Reason.CHECKPOINT):
         return present
     return [
         each

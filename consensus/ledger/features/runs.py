@@ -238,7 +238,7 @@ class ReplaceRelease:
 @RUNS.message("runs.restore-release", version=2, upgrades={1: lambda fields: [*fields, False]})
 @dataclass(frozen=True, slots=True)
 class RestoreRelease:
-    """The Raft entry that restores an app release from a backup, under its old number.
+    """The Raft entry that restores an app release from a backup or a checkpoint, under its old number.
 
     The app's current release is restored first, which creates the app. The release's pre-rollout command is marked as
     attempted in the same step, so that no leader can run it again.
@@ -399,7 +399,7 @@ class Runs:
             known = replace(known, slots=tuple(slots.items())[-JOBS_KEPT:])
             if entry.is_stopped:
                 self._stops[name] = LastStop(name, context.index)
-            self.on_event(context, "app.restored", f"restored {name} with release {number} from a backup")
+            self.on_event(context, "app.restored", f"restored {name} with release {number}")
         released = (*known.released, number) if entry.is_released else known.released
         completed = (*known.completed, *[(number, 0)] * entry.completed)
         self._store(replace(known, attempted=max(known.attempted, number), released=released, completed=completed))

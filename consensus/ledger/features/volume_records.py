@@ -21,7 +21,7 @@ NAME, ID = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", r"[0-9a-f]{16}"
 VOLUMES = Codec(Limits(total_bytes_max=1 << 26, items_max=100_000))
 
 
-@added_members(31, "CHANGE")
+@added_members(31, "CHANGE", "CHECKPOINT")
 class Reason(Enum):
     """Why a snapshot was taken, which decides how long it is kept."""
 
@@ -32,6 +32,7 @@ class Reason(Enum):
     MOVE = "move"
     BACKUP = "backup"  # for a backup or an export
     CHANGE = "change"  # soon after a change, ahead of the schedule
+    CHECKPOINT = "checkpoint"  # for a daily or a requested checkpoint of the app
 
 
 @added_members(31, "CONVERT")

@@ -8,7 +8,9 @@ from consensus.ledger.features.volume_records import AppVolumes, Reason
 
 DAY_MS = 24 * 3600 * 1000
 RECENT, DAYS = 8, 7
-PROTECTED = (Reason.MANUAL, Reason.DEPLOY, Reason.RESTORE)
+PROTECTED = {Reason.MANUAL: DAYS, Reason.DEPLOY: DAYS, Reason.RESTORE: DAYS, Reason.CHECKPOINT: DAYS + 1}
+"""The days for which a snapshot with one of these reasons is kept."""
+
 PROTECTED_MAX = 30
 """For each of these reasons, so that frequent deploys cannot displace the snapshots that a user took."""
 
@@ -30,8 +32,8 @@ def with_retention(record: AppVolumes, now_ms: int) -> AppVolumes:
     for volume in record.volumes:
         daily = {each.created_ms // DAY_MS: each.number for each in snapshots if each.part(volume.name)}
         kept.update(list(daily.values())[-DAYS:])
-    for reason in PROTECTED:
-        recent = [each for each in snapshots if each.reason is reason and now_ms - each.created_ms < DAYS * DAY_MS]
+    for reason, days in PROTECTED.items():
+        recent = [each for each in snapshots if each.reason is reason and now_ms - each.created_ms < days * DAY_MS]
         kept.update(each.number for each in recent[-PROTECTED_MAX:])
     if record.operation is not None:
         kept.add(record.operation.snapshot)

@@ -21,7 +21,7 @@ from daemon.deploys.steps.domains import check_domains
 from daemon.deploys.steps.ownership import check_same_project, claim_in
 from daemon.deploys.steps.rollouts import survival_if_relevant
 from daemon.deploys.steps.written_data import check_replicas_may_end
-from daemon.deploys.stopping import stop
+from daemon.deploys.stopping import start, stop
 from daemon.deploys.views.apps import app_document, app_summary
 from daemon.deploys.views.runs import run_documents
 from daemon.deploys.views.settings import release_documents, removed_settings, setting_documents
@@ -185,7 +185,7 @@ async def stop_app(call: Call) -> AppStopped:
 
 async def start_app(call: Call) -> Lines[DeployLine]:
     name = call.path("name")
-    is_changed = await call.services.scheduler.switch(name, stop=False, deadline=change_deadline(call.services))
+    is_changed = await start(call.services, name)
     return Lines(lambda emit: follow_start(call, name, is_changed, emit))
 
 
@@ -211,7 +211,7 @@ async def preview_removal(call: Call) -> AppRemoved:
 async def remove_app(call: Call) -> AppRemoved:
     from daemon.deploys.views.removal_notices import with_notices
 
-    return with_notices(await removal.remove_app(call.services, call.path("name")))
+    return with_notices(await removal.remove_app(call.services, call.path("name"), can_undo=True))
 
 
 OPERATIONS = (

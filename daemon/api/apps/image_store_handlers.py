@@ -90,7 +90,7 @@ async def restore_blob(call: Call) -> ImageBlob:
 
 
 def _sweeper(services: Services) -> Sweeper:
-    return Sweeper(services.images.store, services.ledger, services.leaders_clock.now_ms)
+    return Sweeper(services.images.store, services.ledger, services.leaders_clock.now_ms, services.checkpoints.images)
 
 
 def _kept(services: Services, survey: Survey, digest: str) -> StoredImage:

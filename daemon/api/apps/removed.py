@@ -11,6 +11,7 @@ from daemon.web.validation import schema
 
 
 async def list_removed(call: Call) -> RemovedApps:
+    from daemon.deploys.checkpoints.views import restorable_documents
     from daemon.deploys.removed.inventory import take_inventory
     from daemon.deploys.removed.views import listed_documents
 
@@ -18,7 +19,10 @@ async def list_removed(call: Call) -> RemovedApps:
     if services.ledger.leader is not None:  # a list needs no quorum
         await services.ledger.read_barrier(deadline=change_deadline(services))
     name, has_answers = call.request.query_params.get("name"), "deploy" in call.principal.scopes
-    return {"apps": listed_documents(await take_inventory(services), name, has_answers=has_answers)}
+    return {
+        "apps": listed_documents(await take_inventory(services), name, has_answers=has_answers),
+        "restorable": [each for each in restorable_documents(services) if name in (None, each["name"], *each["apps"])],
+    }
 
 
 async def purge_removed(call: Call) -> AppsPurged:

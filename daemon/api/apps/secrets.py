@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.apps.projects.members import current_manifests
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import require_own_manifest
@@ -68,6 +69,8 @@ async def set_secret(call: Call) -> SecretChanged:
             why="a name has 1 to 63 letters, digits or underscores and does not start with a digit",
         )
     value = (await json_of(call, SET))["value"].encode()
+    if name in call.services.ledger.state.secrets:
+        await _save_users(call, name)
     generation, key = call.services.keys.newest(call.services.ledger.state.keys, DATA)
     record = SecretRecord(name, generation, seal_secret(key, name, value), wall_ms())
     await call.services.ledger.propose(PutSecret(record), deadline=change_deadline(call.services))
@@ -78,6 +81,7 @@ async def remove_secret(call: Call) -> SecretChanged:
     name = call.path("name")
     if not NAME.fullmatch(name):
         raise MissingError(f"secret {name!r} not found", hint="see `freecloud secrets list`")
+    await _save_users(call, name)
     try:
         await call.services.ledger.propose(RemoveSecret(name), deadline=change_deadline(call.services))
     except MissingError as error:
@@ -86,6 +90,22 @@ async def remove_secret(call: Call) -> SecretChanged:
         hint = f"add `--app {owner}` to remove that app's own secret" if owner else "see `freecloud secrets list`"
         raise MissingError(error.what, hint=hint) from error
     return {"name": name}
+
+
+async def _save_users(call: Call, secret: str) -> None:
+    """Take a checkpoint of the apps that get a secret of the mesh."""
+    await _save(
+        call, [app for app, each in current_manifests(call.services.ledger.state).items() if secret in each.secrets]
+    )
+
+
+async def _save(call: Call, apps: Collection[str]) -> None:
+    """Take a checkpoint of these apps' secrets. A failure must not prevent the replacement of a leaked one."""
+    if apps:
+        from daemon.deploys.checkpoints.triggers import save_before_secrets
+
+        for warning in await save_before_secrets(call.services, apps):
+            call.services.events.add("checkpoint.failed", warning)
 
 
 async def set_app_secrets(call: Call) -> AppSecretsChanged:
@@ -115,7 +135,9 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
             await call.services.ledger.read_barrier(deadline=deadline)
         variables = store.preview(app, values)
     else:
-        await (store.stage if is_pending else store.update)(app, values, deadline=deadline)
+        if not is_pending and any(values.get(name, value) != value for name, value in store.active(app).items()):
+            await _save(call, [app])
+        await (store.stage if is_pending else store.update)(app, values, deadline=change_deadline(call.services))
         variables = store.read(app)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
     warnings += secret_conflicts(app, variables, manifest)
@@ -143,6 +165,8 @@ async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
 
 async def remove_app_secret(call: Call) -> SecretChanged:
     name = call.path("secret")
+    if name in app_secrets_of(call.services).active(_app_of(call)):
+        await _save(call, [_app_of(call)])
     await app_secrets_of(call.services).remove(_app_of(call), name, deadline=change_deadline(call.services))
     return {"name": name}
 

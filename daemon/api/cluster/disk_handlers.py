@@ -131,7 +131,7 @@ def _document(name: str, measured: Measured) -> NodeDisk:
 
 
 def _sweeper(services: Services) -> Sweeper:
-    return Sweeper(services.images.store, services.ledger, services.leaders_clock.now_ms)
+    return Sweeper(services.images.store, services.ledger, services.leaders_clock.now_ms, services.checkpoints.images)
 
 
 def _size(markers: Iterable[Marker]) -> int:

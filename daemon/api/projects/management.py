@@ -14,7 +14,7 @@ from daemon.api.volumes.views import volume_documents
 from daemon.apps.projects.members import all_projects, members_of, removal_order
 from daemon.apps.volumes.warnings import current_view
 from daemon.cluster.leader_wait import change_deadline
-from daemon.deploys.projects.checkpoints import lock_of
+from daemon.deploys.checkpoints.history import lock_of
 from daemon.deploys.projects.records import read_record
 from daemon.deploys.projects.switching import Action
 from daemon.deploys.removal import describe_removals, prepare_removals, remove_app
@@ -149,7 +149,9 @@ async def remove_project(call: Call) -> ProjectRemoved:
 
     async def remove() -> ProjectRemoved:
         await services.ledger.read_barrier(deadline=change_deadline(services))
-        previews = await prepare_removals(services, removal_order(members_of(services.ledger.state, name)))
+        previews = await prepare_removals(
+            services, removal_order(members_of(services.ledger.state, name)), can_undo=True
+        )
         for preview in previews:  # they describe the project as a whole, unlike the result of each removal
             await remove_app(services, preview["name"])
             preview["done"] = True

@@ -13,6 +13,7 @@ from daemon.apps.images.local import GRACE_S
 from daemon.apps.images.retention import current_since_ms, images_of, kept_images
 from daemon.apps.images.service import ImageService
 from daemon.apps.images.sweeper import Sweeper
+from daemon.apps.projects.histories import Histories
 from daemon.base.clock import deadline_in
 from daemon.base.sizes import format_size
 from daemon.cluster.leader_wait import CHANGE_S
@@ -32,7 +33,12 @@ class Cleanup:
     def __init__(self, images: ImageService) -> None:
         self._images = images
         self._core = images.core
-        self._sweeper = Sweeper(images.store, self._core.ledger, self._core.leaders_clock.now_ms)
+        self._sweeper = Sweeper(
+            images.store,
+            self._core.ledger,
+            self._core.leaders_clock.now_ms,
+            Histories(self._core.ledger, self._core.keys).images,
+        )
         self._failures: dict[str, str] = {}  # by `STORE`, `NODE` or `CACHES`
         self._missing: list[str] = []
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -32,9 +32,17 @@ class Sweeper:
 
     Args:
         now_ms: Returns the leader's wall clock.
+        pinned: Returns the digests of the images that checkpoints need.
     """
 
-    def __init__(self, store: ImageStore, ledger: Ledger, now_ms: Callable[[], Awaitable[int]]) -> None:
+    def __init__(
+        self,
+        store: ImageStore,
+        ledger: Ledger,
+        now_ms: Callable[[], Awaitable[int]],
+        pinned: Callable[[], Collection[str]],
+    ) -> None:
+        self._pinned = pinned
         self._store = store
         self._ledger = ledger
         self._now_ms = now_ms
@@ -47,17 +55,19 @@ class Sweeper:
         await self._ledger.read_barrier(deadline=deadline_in(CHANGE_S))
         releases = kept_images(self._ledger.state)
         since = {digest: current_since_ms(self._ledger.state, each) for digest, each in releases.items()}
-        self._blobs_of = known = {digest: each for digest, each in self._blobs_of.items() if digest in releases}
-        for digest in releases.keys() - known.keys():
+        kept = {*releases, *self._pinned()}
+        self._blobs_of = known = {digest: each for digest, each in self._blobs_of.items() if digest in kept}
+        for digest in kept - known.keys():
             with suppress(MissingError):
                 known[digest] = frozenset(blob.digest for blob in (await self._store.manifest(digest)).blobs)
-        uses = {digest: Use(known.get(digest, frozenset({digest})), since[digest]) for digest in releases}
+        uses = {digest: Use(known.get(digest, frozenset({digest})), since.get(digest, 0)) for digest in kept}
         sweep = plan_sweep(contents, markers, claims, uses.values(), await self._now_ms(), prune=prune)
         by_digest = {marker.digest: marker for marker in markers}
         missing = {
             digest
             for digest, use in uses.items()
-            if not all([await blobs.find(each) for each in use.digests - by_digest.keys()])  # it may be new
+            if digest in releases
+            and not all([await blobs.find(each) for each in use.digests - by_digest.keys()])  # it may be new
         }
         return Survey(by_digest, releases, frozenset(missing), sweep)
 

@@ -22,6 +22,8 @@ FILE_MESSAGES = Codec(Limits(total_bytes_max=256 * 1024, text_bytes_max=1024, it
 PROBLEM_CHARACTERS_MAX = 400
 STORE_MESSAGES = Codec(Limits(text_bytes_max=4 * PROBLEM_CHARACTERS_MAX))
 STREAM_TUNNEL = "volumes-stream"
+PAUSE_TUNNEL = "volumes-pause"
+"""Its header is a `TakeSnapshot`; see `daemon.apps.volumes.shared_pause`."""
 
 
 @MESSAGES.message("volumes.take-snapshot")

@@ -20,6 +20,7 @@ from daemon.apps.volumes.driver import AppDriver
 from daemon.apps.volumes.first_conversion import begin_first_conversion
 from daemon.apps.volumes.process_files import ProcessFiles
 from daemon.apps.volumes.repositories import Repositories
+from daemon.apps.volumes.snapshots import SharePause
 from daemon.apps.volumes.store_remains import StoreRemains
 from daemon.cluster.core import NodeCore
 from mesh.backoff import Backoff
@@ -90,7 +91,7 @@ class VolumeNode:
         busy = {app for app, driver in self._drivers.items() if driver.snapshots.lock.locked()}
         return known | busy | {app for app, runs in context.attachments.runs.items() if runs}
 
-    async def snapshot(self, app: str, reason: Reason) -> int:
+    async def snapshot(self, app: str, reason: Reason, share: SharePause | None = None) -> int:
         record = await self.context.latest_record(app)
         if record is None or record.node != self.context.me:
             raise UnavailableError(f"the volumes of {app} have just left this node", hint="try again")
@@ -101,7 +102,7 @@ class VolumeNode:
         if app not in self._drivers:
             raise UnavailableError(f"this node is not ready to take a snapshot of {app}", hint="try again")
         try:
-            return await self._drivers[app].snapshots.take(reason)
+            return await self._drivers[app].snapshots.take(reason, share=share)
         except OSError as error:
             raise FailedError(f"cannot take a snapshot of {app}", why=str(error)) from error
 

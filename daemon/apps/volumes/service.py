@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
+from functools import partial
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,6 +18,8 @@ from daemon.apps.volumes.messages import (
     FIND_FILES,
     GET_STORES,
     KEEP_LAYER,
+    MESSAGES,
+    PAUSE_TUNNEL,
     PIECE_BYTES,
     READ_FOLDER,
     STREAM_TUNNEL,
@@ -84,6 +87,7 @@ class VolumeService:
         server.register(FIND_FILES, self._serve_files)
         server.register(GET_STORES, self._serve_stores)
         server.register_tunnel(STREAM_TUNNEL, Role.TRUSTED, self._serve_stream)
+        server.register_tunnel(PAUSE_TUNNEL, Role.TRUSTED, self._serve_pause)
 
     @property
     def _node(self) -> VolumeNode:
@@ -269,9 +273,13 @@ class VolumeService:
             yield await self.written.layer_keeper.look(request.app, request.paths)
 
     async def _serve_snapshot(self, caller: Caller, request: TakeSnapshot) -> AsyncIterator[SnapshotTaken]:
-        if request.reason not in (Reason.MANUAL.value, Reason.DEPLOY.value, Reason.BACKUP.value):
-            raise ProtocolError("invalid reason for a snapshot")
-        yield SnapshotTaken(await self._node.snapshot(request.app, Reason(request.reason)))
+        yield SnapshotTaken(await self._node.snapshot(request.app, _reason_of(request)))
+
+    async def _serve_pause(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        from daemon.apps.volumes.shared_pause import serve
+
+        request = MESSAGES.decode(header, TakeSnapshot)
+        await serve(tunnel, partial(self._node.snapshot, request.app, _reason_of(request)))
 
     async def _serve_files(self, caller: Caller, request: FindFiles) -> AsyncIterator[FoundFiles]:
         from scheduler.agent import app_tree
@@ -305,6 +313,13 @@ class VolumeService:
             async for chunk in archive:
                 for at in range(0, len(chunk), PIECE_BYTES):
                     yield Piece(bytes(chunk[at : at + PIECE_BYTES]))
+
+
+def _reason_of(request: TakeSnapshot) -> Reason:
+    for reason in (Reason.MANUAL, Reason.DEPLOY, Reason.BACKUP, Reason.CHECKPOINT):
+        if reason.value == request.reason:
+            return reason
+    raise ProtocolError("invalid reason for a snapshot")
 
 
 class _Contents:

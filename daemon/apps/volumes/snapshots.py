@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -45,6 +45,10 @@ PRUNE_EVERY = 16
 """Snapshots."""
 
 Verify = Callable[[], Awaitable[None]]
+
+Pause = AbstractAsyncContextManager[None]
+SharePause = Callable[[Pause], Pause]
+"""Enters the app's pause when those of other apps are ready too, and leaves it when a checkpoint has its moment."""
 
 
 class _StoppedInPauseError(ConflictError):
@@ -107,7 +111,11 @@ class Snapshots:
         return min(now + left_s, self._began + interval_s)  # the leader's clock may be ahead
 
     async def take(
-        self, reason: Reason, step: tuple[str, Phase] = ("", Phase.SAVING), verify: Verify | None = None
+        self,
+        reason: Reason,
+        step: tuple[str, Phase] = ("", Phase.SAVING),
+        verify: Verify | None = None,
+        share: SharePause | None = None,
     ) -> int:
         """Take a snapshot and return its number, or 0 if no volume is to be saved.
 
@@ -118,7 +126,10 @@ class Snapshots:
         await self._context.attachments.wait_for_store(self._app)
         async with self.lock:
             try:
-                number = await self._take_despite_stops(reason, step, verify)
+                if share is None:
+                    number = await self._take_despite_stops(reason, step, verify)
+                else:  # its moment cannot be repeated
+                    number = await self._take(reason, step, verify, share)
             except (FreecloudError, OSError) as error:
                 self._tried_at, self._failures = trio.current_time(), self._failures + 1
                 if not isinstance(error, (ConflictError, NotMountedError)):
@@ -157,7 +168,9 @@ class Snapshots:
                     raise _StoppedInPauseError(f"{self._app} stopped during its snapshot", hint="try again") from error
             raise
 
-    async def _take(self, reason: Reason, step: tuple[str, Phase], verify: Verify | None) -> int:
+    async def _take(
+        self, reason: Reason, step: tuple[str, Phase], verify: Verify | None, share: SharePause | None = None
+    ) -> int:
         context, app = self._context, self._app
         record, specs = await self._own_record(), context.specs(app)
         volumes = volumes_to_save(record, specs, reason)
@@ -172,11 +185,15 @@ class Snapshots:
 
         @asynccontextmanager
         async def paused() -> AsyncIterator[None]:
-            nonlocal read_at
-            async with self._paused():
+            nonlocal read_at, share
+            pause, share = self._paused() if share is None else share(self._paused()), None
+            async with pause:
                 read_at = trio.current_time()
                 yield
 
+        if share is not None and not any(specs.get(each.name, UNNAMED).pause for each in places):
+            async with share(nullcontext()):  # the files are then at least as new as the rows that name them
+                share = None
         found: list[SnapshotPart] = []
         for has_owners in sorted({place.has_owners for place in places}):  # a running app uses only one of the forms
             chosen = [place for place in places if place.has_owners == has_owners]
@@ -184,7 +201,7 @@ class Snapshots:
             job = await context.contents.job(self._folders, has_owners=has_owners)
             job = replace(job, joins=mount_of(chosen))
             async with self._repository(record) as repository:
-                saved = await context.tools.save(job, sources, repository, paused)
+                saved = await context.tools.save(job, sources, repository, paused, must_pause=share is not None)
             found += [await _part(each, saved[each.name]) for each in chosen]
             read_times.append(read_at)
         parts = tuple(sorted(found, key=lambda part: part.name))

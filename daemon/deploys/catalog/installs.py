@@ -12,9 +12,9 @@ from daemon.deploys.catalog.cleanup import PriorState
 from daemon.deploys.catalog.releases import InstallationReleases, name_taken
 from daemon.deploys.catalog.remains import refuse_remains
 from daemon.deploys.catalog.requests import CatalogRequest, load_entry, source_of
+from daemon.deploys.checkpoints.history import lock_of
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
-from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.removed.inventory import take_inventory
 from daemon.deploys.removed.reuse import predecessor_of

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from consensus.ledger.features.volume_records import Reason
 from consensus.ledger.ledger_state import LedgerState
-from daemon.apps.projects.databases import outside_users, project_databases
+from daemon.apps.projects.ownership import outside_users, project_databases
 from scheduler.manifest.manifest import Manifest
 from scheduler.shared_databases import BUILT_IN, database_name
 from scheduler.volumes.steps import volumes_to_save
@@ -27,7 +27,9 @@ def data_of(state: LedgerState, members: Mapping[str, Manifest]) -> tuple[list[s
     for name in sorted({database_name(state, each) for each in members.values()} - {"", *own}):
         if name in state.postgres.databases:
             others.append(f"the PostgreSQL database {name} (shared with another app)")
+        elif name == BUILT_IN:
+            saved.append("its tables in the built-in engine")
         else:
-            others.append("its tables in the built-in engine" if name == BUILT_IN else f"the attached database {name}")
-    others += [f"the bucket {name}" for name in sorted({each.bucket for each in members.values()} - {""})]
+            others.append(f"the attached database {name}")
+    saved += [f"the bucket {name}" for name in sorted({each.bucket for each in members.values()} - {""})]
     return saved, others

@@ -21,9 +21,10 @@ from daemon.deploys.catalog.remains import refuse_remains
 from daemon.deploys.catalog.requests import CatalogRequest, load_entry, source_of
 from daemon.deploys.catalog.saved_data import data_of
 from daemon.deploys.catalog.views import installed_as, question_document
+from daemon.deploys.checkpoints.history import lock_of, mark_success, rollback_command
+from daemon.deploys.checkpoints.saving import take_checkpoint
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
-from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.front_page import page_to_keep
@@ -213,8 +214,7 @@ async def _stop_unused(services: AppComponents, apps: list[str], report: Project
 async def _save(services: AppComponents, name: str, order: list[str], report: ProjectReport) -> tuple[int, int]:
     """Take the checkpoint, or refuse the update. Return its number, and that of the one to return to."""
     after = {app: order[:index] for index, app in enumerate(order)}
-    members = members_of(services.ledger.state, name)
-    saved = await take_checkpoint(services, name, members, after, report.say, only_whole=True)
+    saved = await take_checkpoint(services, name, "deploy", report.say, after=after, only_whole=True)
     if saved.warnings or saved.checkpoint is None:
         why = "; ".join(saved.warnings.values()) or "it has never run"
         what, hint = f"cannot save the data of {name}, so it was not updated", "see `freecloud status`, and try again"

@@ -13,15 +13,16 @@ from daemon.apps.projects.process_manifests import image_digests, is_up_to_date,
 from daemon.apps.projects.processes import current_release, listed_apps, main_app_of, process_apps, releases_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.checkpoints.history import lock_of
 from daemon.deploys.components import AppComponents
 from daemon.deploys.processes.checks import FOR_PROCESSES, checked_draft
 from daemon.deploys.processes.unfinished import Unfinished, delete_unfinished, is_due, read_unfinished, write_unfinished
-from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.steps.releases import FETCH_S, release_one_app
 from daemon.deploys.steps.resources import reopen_database
 from daemon.deploys.steps.rollouts import deploy_line, follow_release
 from daemon.deploys.steps.secrets import app_secrets_of
 from daemon.deploys.steps.written_data import keep_layer_data
+from daemon.deploys.stopping import start
 from daemon.deploys.views.rollbacks import kept_warnings
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
@@ -148,7 +149,7 @@ class Following:
         else:
             await self._create_release(app, file, emit)
         if services.ledger.state.runs.is_stopped(app) and self._is_newly_listed(app):
-            await services.scheduler.switch(app, stop=False, deadline=change_deadline(services))
+            await start(services, app)
             await follow_release(services, app, services.ledger.state.apps[app].current, emit)
 
     def _is_up_to_date(self, release: Release) -> bool:

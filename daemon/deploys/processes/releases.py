@@ -8,11 +8,12 @@ from consensus.ledger.records import ReleaseState
 from daemon.apps.projects.processes import current_release, process_apps
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
+from daemon.deploys.checkpoints.history import lock_of, mark_success, rollback_command
+from daemon.deploys.checkpoints.saving import Saved, take_checkpoint
 from daemon.deploys.components import AppComponents
 from daemon.deploys.processes.checks import CheckedProcesses, check_processes, uses_main_volumes
 from daemon.deploys.processes.following import Followed, Following
 from daemon.deploys.processes.unfinished import Unfinished, read_unfinished, write_unfinished
-from daemon.deploys.projects.checkpoints import Saved, lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.steps.consent import require_consent
 from daemon.deploys.steps.rollouts import deploy_line, follow_release, pending_warnings
 from daemon.deploys.steps.secrets import app_secrets_of
@@ -25,7 +26,7 @@ from scheduler.manifest.drafts import Draft
 from scheduler.planning.model import serving_release
 
 ReleaseMain = Callable[[Draft, Emit[DeployLine], bool], Awaitable[None]]
-"""Creates and follows the main app's release. The flag says that its volumes have just been saved."""
+"""Creates and follows the main app's release. The flag says that a checkpoint has just been taken."""
 
 
 class GroupRelease:
@@ -77,9 +78,10 @@ class GroupRelease:
         if notices := [*checked.notices, *self._own_secret_notices(checked)]:
             await self._say("checking its processes", *notices)
         saved = await self._save(draft)
+        is_saved = saved.checkpoint is not None or main in saved.volumes
         record = self._new_record(checked)
         await write_unfinished(services, main, record)
-        last = await self._last_line_of(lambda emit: self._release_main(draft, emit, main in saved.volumes))
+        last = await self._last_line_of(lambda emit: self._release_main(draft, emit, is_saved))
         if last["outcome"] != "healthy":
             waiting = ", ".join(checked.drafts) if last["outcome"] in ("stopped", "unknown") else ""
             return _with_warnings(last, *[f"{waiting} will follow when {main} runs this release"] * bool(waiting))
@@ -141,7 +143,7 @@ class GroupRelease:
         is_same_code = draft.base is None or (self._bundle == draft.base.bundle and not draft.manifest.container)
         if self._bundle is None or is_same_code or not processes:
             return Saved(None, {}, {})
-        return await take_checkpoint(services, main, [main], {app: [main] for app in processes}, self._say)
+        return await take_checkpoint(services, main, "deploy", self._say, also=[main])
 
     async def _success_line(self, last: DeployLine, result: Followed, saved: Saved, asked: str) -> DeployLine:
         """Return the outcome of the app that the client has asked for, and name the others in its output."""
@@ -173,7 +175,7 @@ class GroupRelease:
             warnings += pending_warnings(services, main)
             if saved.checkpoint is not None:
                 command = rollback_command(main, saved.checkpoint.first)
-                warnings.append(f"migrations are not undone; `{command}` also restores volumes and managed PostgreSQL")
+                warnings.append(f"migrations are not undone; `{command}` also restores the data")
         text = f"the process {failure['app']} failed ({cause}); {end}"
         line = deploy_line(main, last["release"], text, "rolled-back" if result.is_undone else "failed", debts=warnings)
         line["log"], line["log_at"] = failure["log"], failure["log_at"]

@@ -8,20 +8,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, field
 from functools import partial
 
 import trio
 
-from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import ReleaseState
 from daemon.apps.projects import UNFINISHED_PREFIX
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
-from daemon.secrets.records import change_secret, read_secret
+from daemon.secrets.records import change_secret, delete_secret, read_secret
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, FreecloudError, MissingError
+from mesh.errors import DamagedError, FreecloudError
 
 PAUSE_S = 0.5
 """The time between two looks at the records, because a busy mesh signals a change with every Raft entry."""
@@ -53,10 +51,7 @@ async def write_unfinished(services: AppComponents, main: str, record: Unfinishe
 
 
 async def delete_unfinished(services: AppComponents, main: str) -> None:
-    ledger, deadline = services.ledger, change_deadline(services)
-    with suppress(MissingError):  # another node came first
-        committed = await ledger.propose(RemoveSecret(UNFINISHED_PREFIX + main), deadline=deadline)
-        await ledger.wait_index(committed.index, deadline=deadline)
+    await delete_secret(services.ledger, UNFINISHED_PREFIX + main, deadline=change_deadline(services))
 
 
 def is_due(services: AppComponents, main: str) -> bool:

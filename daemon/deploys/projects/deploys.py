@@ -12,10 +12,11 @@ import trio
 from daemon.apps.projects.checkpoints import Checkpoint
 from daemon.apps.projects.schedule import Schedule, Step, predecessors
 from daemon.deploys.caller import Caller
+from daemon.deploys.checkpoints.history import lock_of, mark_success, rollback_command
+from daemon.deploys.checkpoints.saving import take_checkpoint
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
 from daemon.deploys.order import DeployOrder
-from daemon.deploys.projects.checkpoints import lock_of, mark_success, rollback_command, take_checkpoint
 from daemon.deploys.projects.imports import import_folder, upload_from_bundle
 from daemon.deploys.projects.plans import CheckedProject, about, check_project
 from daemon.deploys.projects.records import ProjectRecord, read_record, store_record
@@ -138,7 +139,8 @@ class _ProjectDeploy:
         report = self._report
         app_of = {service: each.app for service, each in checked.apps.items()}
         after = {app_of[name]: [app_of[each] for each in names] for name, names in predecessors(checked.after).items()}
-        saved = await take_checkpoint(self._services, self._project, app_of.values(), after, report.say)
+        apps = app_of.values()
+        saved = await take_checkpoint(self._services, self._project, "deploy", report.say, also=apps, after=after)
         service_of = {app: service for service, app in app_of.items()}
         self._checkpoint = saved.checkpoint
         for app, warning in saved.warnings.items():

@@ -12,16 +12,16 @@ from consensus.ledger.records import ReleaseState
 from daemon.apps.projects.members import members_of
 from daemon.apps.projects.schedule import predecessors
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.checkpoints.history import lock_of
 from daemon.deploys.components import AppComponents
 from daemon.deploys.jobs import Work
-from daemon.deploys.projects.checkpoints import lock_of
 from daemon.deploys.projects.records import read_record, store_record
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.restarts import follow_restart
 from daemon.deploys.steps.rollouts import follow_release
 from daemon.deploys.steps.serving import why_unhealthy
 from daemon.deploys.steps.written_data import check_replicas_may_end
-from daemon.deploys.stopping import stop, wait_for_exit
+from daemon.deploys.stopping import start, stop, wait_for_exit
 from daemon.deploys.views.replica_remarks import has_completed
 from daemon.documents.apps import DeployLine, RestartLine
 from daemon.documents.projects import ProjectLine, ServiceState
@@ -106,7 +106,7 @@ class _Switch:
             elif line["outcome"] not in ("healthy", "restarted"):
                 problems.append(text)
 
-        if was_stopped := await services.scheduler.switch(app, stop=False, deadline=change_deadline(services)):
+        if was_stopped := await start(services, app):
             await self._report.say("starting", service)
         if (known := services.ledger.state.apps.get(app)) and known.state is ReleaseState.ROLLING:
             await follow_release(services, app, known.current, relay)  # it was deployed while it was stopped

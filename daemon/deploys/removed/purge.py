@@ -12,6 +12,8 @@ from daemon.apps.volumes.requests import plan_removal
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.deploys.checkpoints.history import forget_apps
+from daemon.deploys.checkpoints.views import restorable_documents
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removal import remove_app
 from daemon.deploys.removed.holdings import KEPT_STORE, Holding, Inventory
@@ -62,6 +64,9 @@ def _group(services: AppComponents, inventory: Inventory, name: str) -> list[str
     group = {name} if name in (*inventory.removed_apps(), *recorded_names(state)) else set()
     if name not in all_projects(state):
         group |= set(inventory.removed_members(name))
+    for each in restorable_documents(services):
+        if name in each["apps"] or (name == each["name"] and name not in all_projects(state)):
+            group |= set(each["apps"]) if name == each["name"] else {name}
     if not group:
         raise MissingError(f"no removed app or project {name!r} has data", hint="see `freecloud apps removed`")
     return sorted(group)
@@ -86,6 +91,7 @@ async def _delete_group(services: AppComponents, inventory: Inventory, group: Co
         _require_removed(services, app)
         await remove_app_secrets(services.ledger, app, deadline=change_deadline(services))  # from a failed deploy
         await delete_removed(services, app)
+    await forget_apps(services, group)
 
 
 async def delete_holding(services: AppComponents, inventory: Inventory, app: str, holding: Holding) -> None:

@@ -10,10 +10,9 @@ import base64
 import json
 import zlib
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import field, replace
 
-from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.ledger_entries import PutSecret
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release
 from daemon.base.clock import wall_ms
@@ -21,6 +20,7 @@ from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.removed import PREFIX
 from daemon.secrets.app_secrets import BYTES_MAX, AppSecrets, Variable
+from daemon.secrets.records import delete_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, MissingError
@@ -159,9 +159,7 @@ async def delete_removed(core: NodeCore, name: str) -> None:
 async def _delete(core: NodeCore, parts: list[str]) -> None:
     deadline = change_deadline(core)
     for part in parts:
-        with suppress(MissingError):  # another node came first
-            committed = await core.ledger.propose(RemoveSecret(part), deadline=deadline)
-            await core.ledger.wait_index(committed.index, deadline=deadline)
+        await delete_secret(core.ledger, part, deadline=deadline)
 
 
 def _part_name(app: str, number: int) -> str:

@@ -8,10 +8,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from daemon.apps.domains.claims import claim_domains
+from daemon.apps.projects.checkpoints import LEVEL as CHECKPOINTS_LEVEL
+from daemon.apps.projects.checkpoints import Checkpoint
 from daemon.apps.projects.processes import process_apps
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.caller import Caller
+from daemon.deploys.checkpoints.pending import check_not_restoring
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.reuse import reclaim_secrets
 from daemon.deploys.steps.checks import own_servers, volume_notices
@@ -26,8 +29,9 @@ from daemon.deploys.steps.written_data import keep_layer_data, keep_written_data
 from daemon.deploys.views.settings import change_documents
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
-from mesh.errors import ConflictError, RefusedError
-from scheduler.manifest.manifest import INFERRED
+from mesh.errors import ConflictError, FreecloudError, RefusedError
+from mesh.levels import GATE
+from scheduler.manifest.manifest import INFERRED, Manifest
 from scheduler.service import OUTDATED_DRAFT
 
 if TYPE_CHECKING:
@@ -63,7 +67,13 @@ async def create_release(
     one_app = partial(release_one_app, bundle=bundle, stored=stored, refresh=refresh, front_page=front_page)
 
     async def release(draft: Draft, emit: Emit[DeployLine], is_saved: bool) -> None:
-        await one_app(services, caller, draft, make_draft, emit, has_snapshot=has_snapshot or is_saved)
+        is_saved = is_saved or has_snapshot
+        # The deploy of a project takes one checkpoint for all its apps.
+        is_alone = draft.manifest.origin.is_change or bool(draft.manifest.processes) or not draft.manifest.project
+        takes_checkpoint = is_alone and not is_saved and draft.base is not None and GATE.allows(CHECKPOINTS_LEVEL)
+        await one_app(
+            services, caller, draft, make_draft, emit, has_snapshot=is_saved, takes_checkpoint=takes_checkpoint
+        )
 
     if draft.manifest.processes or process_apps(services.ledger.state, name):
         from daemon.deploys.processes.releases import GroupRelease
@@ -85,11 +95,12 @@ async def release_one_app(
     front_page: str | None,
     refresh: bool = False,
     has_snapshot: bool = False,
+    takes_checkpoint: bool = False,
 ) -> None:
     """Do the work of `create_release` for the draft's own app."""
     name = draft.manifest.name
     draft = await _keep_written_data(services, caller, draft, make_draft, emit)
-    notices, images = volume_notices(services, draft), None
+    notices, images, checkpoint = volume_notices(services, draft), None, None
     await reclaim_secrets(services, name)
     for attempt in range(ATTEMPTS):
         draft = await make_draft() if attempt else draft
@@ -106,7 +117,10 @@ async def release_one_app(
         source = await _source(services, draft, bundle, emit)
         notices += await _hidden_files(services, draft, source)
         draft = await _with_origin(services, caller, draft, front_page)
-        if not attempt and not has_snapshot:
+        check_not_restoring(services, name, "deploy")
+        if not attempt and takes_checkpoint:
+            checkpoint = await _take_checkpoint(services, draft.manifest, emit)
+        if not attempt and not has_snapshot and not (checkpoint and checkpoint.has_data):
             await _save_volumes(services, name, draft.manifest.volume_app or name, emit)
         await _open_servers(services, caller, draft, emit)
         await _claim_domains(services, draft)
@@ -126,7 +140,7 @@ async def release_one_app(
     await emit(line)
     # A claim can expire in a stalled deploy.
     await _claim_domains(services, draft, f"release {deployed.release} was created, and runs without that domain")
-    await follow_release(services, name, deployed.release, emit, host=caller.host)
+    await follow_release(services, name, deployed.release, _marking(services, name, checkpoint, emit), host=caller.host)
     await revoke_unused_databases(services, name)
 
 
@@ -220,6 +234,47 @@ async def _claim_domains(services: AppComponents, draft: Draft, effect: str = ""
     except RefusedError as error:
         why = effect or error.why
         raise RefusedError(error.what, why=why, hint=error.hint, code=error.stable_code) from error
+
+
+async def _take_checkpoint(services: AppComponents, manifest: Manifest, emit: Emit[DeployLine]) -> Checkpoint | None:
+    """Save the app as it is before this release. A failure only warns, so that the user can always deploy a fix."""
+    from daemon.deploys.checkpoints.triggers import save_before_release
+
+    name, text = manifest.name, "taking a checkpoint"
+    saved = await save_before_release(services, manifest, lambda step: emit(deploy_line(name, None, step)))
+    if saved is None:
+        return None
+    warnings = list(saved.warnings.values())
+    output = [f"warning: {warning}" for warning in warnings]
+    if number := saved.volumes.get(manifest.volume_app or name):
+        output.append(f"snapshot {number} holds the volumes as they are now")
+    if saved.checkpoint is not None and saved.checkpoint.has_data:
+        output.append(
+            f"`freecloud apps restore {name} --to {saved.checkpoint.first}` undoes this deploy, with the data"
+        )
+    if output:
+        await emit(deploy_line(name, None, text, debts=warnings, output=output))
+    return saved.checkpoint
+
+
+def _marking(
+    services: AppComponents, name: str, checkpoint: Checkpoint | None, emit: Emit[DeployLine]
+) -> Emit[DeployLine]:
+    """Record a deploy's success before its client hears of it, so that the next one does not count as a retry."""
+    if checkpoint is None or checkpoint.reason != "deploy":
+        return emit
+
+    async def relay(line: DeployLine) -> None:
+        from daemon.deploys.checkpoints.history import group_of, mark_success
+
+        if line["outcome"] in ("healthy", "stopped"):
+            try:
+                await mark_success(services, group_of(services, name), checkpoint.number)
+            except FreecloudError as error:
+                services.events.add("checkpoint.failed", f"cannot record that the deploy of {name} succeeded: {error}")
+        await emit(line)
+
+    return relay
 
 
 async def _save_volumes(services: AppComponents, name: str, owner: str, emit: Emit[DeployLine]) -> None:

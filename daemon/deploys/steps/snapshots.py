@@ -17,10 +17,14 @@ REQUIRED_SNAPSHOT_S = 3600.0
 """For a change that does not start without its snapshot, and would otherwise be impossible with a large volume."""
 
 
-async def take_snapshot(services: AppComponents, record: AppVolumes, reason: Reason, limit_s: float) -> int:
+def require_volume_node(services: AppComponents, record: AppVolumes) -> None:
     view = current_view(services)
     if not is_up(view, record.node):
         raise UnavailableError(f"{view.name_of(record.node)} {absence(view, record.node) or 'is not reachable'}")
+
+
+async def take_snapshot(services: AppComponents, record: AppVolumes, reason: Reason, limit_s: float) -> int:
+    require_volume_node(services, record)
     with trio.move_on_after(limit_s):
         try:
             return await services.volumes.snapshot(record.app, reason, deadline=deadline_in(limit_s + 1))
@@ -35,18 +39,21 @@ def needs_snapshot(services: AppComponents, app: str) -> bool:
     return record is not None and any(each.name not in specs or specs[each.name].snapshot_s for each in record.volumes)
 
 
-async def snapshot_before_release(services: AppComponents, app: str, *, is_required: bool = False) -> tuple[int, str]:
+async def snapshot_before_release(services: AppComponents, app: str) -> tuple[int, str]:
     """Return the number of a new snapshot, or 0 and a warning. A failure must not keep a user from deploying a fix."""
     if (record := services.ledger.state.volumes.apps.get(app)) is None:
         return 0, ""
-    limit_s = REQUIRED_SNAPSHOT_S if is_required else RELEASE_SNAPSHOT_S
     try:
-        return await take_snapshot(services, record, Reason.DEPLOY, limit_s), ""
+        return await take_snapshot(services, record, Reason.DEPLOY, RELEASE_SNAPSHOT_S), ""
     except FreecloudError as error:
-        cause = error.what + f": {error.why}" * bool(error.why)
-        if is_required:
-            return 0, f"cannot take a snapshot of the volumes of {app}: {cause}"
-        return 0, f"continuing without a new snapshot of the volumes: {cause}"
+        return 0, snapshot_warning(app, error, is_required=False)
+
+
+def snapshot_warning(app: str, error: FreecloudError, *, is_required: bool) -> str:
+    cause = f"{error.what}: {error.why}" if error.why else error.what
+    if is_required:
+        return f"cannot take a snapshot of the volumes of {app}: {cause}"
+    return f"continuing without a new snapshot of the volumes: {cause}"
 
 
 async def snapshot_before_rollback(services: AppComponents, manifest: Manifest) -> tuple[int, list[str]]:

@@ -9,7 +9,7 @@ from consensus.ledger.features.volumes import VolumesState
 from daemon.base.clock import when
 from mesh.names import NodeId
 
-ROUTINE = (Reason.SCHEDULE, Reason.CHANGE)
+ROUTINE = (Reason.SCHEDULE, Reason.CHANGE, Reason.CHECKPOINT)
 """Snapshots for these reasons get no event."""
 
 WORDS = {

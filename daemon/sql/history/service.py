@@ -32,15 +32,17 @@ BEFORE_S = 20.0
 class SqlHistory:
     """Saves points of the built-in databases, and restores from them.
 
-    Attributes:
+    Args:
         pinned: Returns the ids of the points that must stay. The leader calls it after a read barrier.
     """
 
-    def __init__(self, core: NodeCore, files: Files, instances: Instances) -> None:
+    def __init__(
+        self, core: NodeCore, files: Files, instances: Instances, pinned: Callable[[], Collection[str]]
+    ) -> None:
         self._core, self._files, self._instances = core, files, instances
         self._history: History | None = None
         self._leadership: Leadership | None = None
-        self.pinned: Callable[[], Collection[str]] = frozenset
+        self._pinned = pinned
 
     @property
     def operations(self) -> History:
@@ -132,7 +134,7 @@ class SqlHistory:
                 return
         from daemon.sql.history.leading import Leadership
 
-        self._leadership = Leadership(self.operations, lambda: self.pinned())
+        self._leadership = Leadership(self.operations, self._pinned)
 
     def problem(self) -> str:
         """Return why the leader's scheduled points fail, or ""."""

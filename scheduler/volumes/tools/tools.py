@@ -60,17 +60,22 @@ class VolumeTools:
         sources: Sequence[Source],
         repository: Repository,
         paused: Callable[[], AbstractAsyncContextManager[None]],
+        *,
+        must_pause: bool = False,
     ) -> dict[str, Saved]:
         """Take a snapshot of each source. Those with `pause` are saved as they were at one instant.
 
         Args:
             paused: Pauses the app during its block, and raises if the pause ended early. It is used at most once.
+            must_pause: Pause even if nothing has changed so far, because the instant of the pause matters.
         """
         what = "cannot take a snapshot"
         _check_ids(*(source.parent for source in sources if source.parent))
         if not repository.exists:
             sources = [source if source.parent == EMPTY else replace(source, parent="") for source in sources]
-        saved = _unchanged(sources, await call(job.joins, changes.unchanged_records, sources))
+        saved = {}
+        if not must_pause:
+            saved = _unchanged(sources, await call(job.joins, changes.unchanged_records, sources))
         changed = [source for source in sources if source.name not in saved]
         if not changed:
             return saved

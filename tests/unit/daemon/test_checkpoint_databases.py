@@ -1,4 +1,4 @@
-"""Which PostgreSQL databases a checkpoint saves, which a rollback restores, and when a dump is deleted."""
+"""Which PostgreSQL databases a checkpoint saves, which a restore brings back, and which apps share it."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from consensus.ledger.features.postgres_records import BeginDatabase, Database, 
 from consensus.ledger.ledger_entries import PutRelease
 from consensus.ledger.records import Release
 from daemon.apps.projects.checkpoints import Checkpoint, SavedDatabase
-from daemon.apps.projects.databases import project_databases
-from daemon.deploys.projects.dump_cleanup import UNNAMED_MS, is_garbage
-from daemon.deploys.projects.rollback_plans import add_databases
+from daemon.apps.projects.members import current_manifests
+from daemon.apps.projects.ownership import all_groups, outermost_groups, project_databases
+from daemon.deploys.checkpoints.data_plans import add_databases
 from mesh.errors import MissingError
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse
@@ -35,7 +35,8 @@ def state_with(apps, unowned=()):
 
 def planned(state, members, **databases):
     plan = {"name": "shop", "databases": [], "losses": [], "warnings": []}
-    add_databases(state, plan, Checkpoint("deploy", 1000, True, {}, {}, databases=databases), members, 61_000)
+    manifests = {app: current_manifests(state)[app] for app in members}
+    add_databases(state, plan, Checkpoint("deploy", 1000, True, {}, {}, databases=databases), manifests, 61_000)
     return plan
 
 
@@ -55,7 +56,7 @@ def test_a_restored_database_is_listed_once_among_the_losses():
     [
         ({"web": OWN, "report": "web"}, {"web": DUMP}, "also used by report"),
         ({"web": "crm", "crm": OWN}, {}, "also used by crm"),
-        ({"web": OWN}, {}, "has no dump"),
+        ({"web": OWN}, {}, "checkpoint lacks"),
         ({"web": "false"}, {"web": DUMP}, "has been dropped"),
     ],
 )
@@ -70,8 +71,15 @@ def test_a_rollback_is_refused_if_its_dump_has_been_given_up():
         planned(state_with({"web": OWN}), ["web"], web=SavedDatabase("", {}))
 
 
-def test_a_dump_without_a_checkpoint_is_deleted_unless_that_may_still_be_stored():
-    assert not is_garbage("a", 2 * UNNAMED_MS, {"a"}, is_locked=False)
-    assert is_garbage("b", 0, {"a"}, is_locked=False)
-    assert not is_garbage("b", UNNAMED_MS, {"a"}, is_locked=True)
-    assert is_garbage("b", UNNAMED_MS + 1, {"a"}, is_locked=True)
+def test_a_server_belongs_to_the_only_group_that_uses_it():
+    state = state_with({"web": "false\nredis: own", "own": "false", "a": "false\nredis: both", "both": "false"})
+    assert {group: sorted(apps) for group, apps in outermost_groups(state).items()} == {
+        "a": ["a", "both"],
+        "web": ["own", "web"],
+    }
+    state = state_with({"a": "false\nredis: both", "b": "false\nredis: both", "both": "false"})
+    assert {group: sorted(apps) for group, apps in all_groups(state).items()} == {
+        "a": ["a"],
+        "b": ["b"],
+        "both": ["both"],
+    }

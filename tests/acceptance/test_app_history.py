@@ -1,0 +1,168 @@
+"""The owner of an app undoes mistakes with `apps restore`, and makes a copy with `apps clone`."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from bench.meshes import scratch
+from tests.e2e.cluster import cluster
+from tests.e2e.ledger_app import LedgerApp, succeeded
+from tests.tools.postgres_mirror import mirror_environment
+from tests.tools.restic import require_restic
+from tests.tools.schema_check import misfits_printed
+
+pytestmark = [pytest.mark.nightly, pytest.mark.deadline(900)]
+
+ENGINES = ["built-in", "postgres"]
+
+
+@pytest.fixture(scope="module")
+def mesh():
+    require_restic()
+    with scratch() as folder, cluster(folder) as made:
+        made.environment |= mirror_environment()
+        made.start(2)
+        yield made
+
+
+@pytest.fixture
+def node(mesh):
+    return mesh.nodes[1]
+
+
+def restore(app, *words):
+    """Restore an app, and return the words of the command that undoes it."""
+    done = app.run("apps", "restore", app.name, "--yes", "--json", *words)
+    assert not misfits_printed("apps restore", done.out)
+    last = last_line(done)
+    assert last["outcome"] == "healthy", last
+    return last.get("rollback", "").split()[4:]
+
+
+def is_public(app):
+    settings = app.node.client.get(f"/v1/apps/{app.name}")["settings"]
+    return any((each["key"], each["value"]) == ("public", "true") for each in settings)
+
+
+def last_line(done):
+    return json.loads(done.out.splitlines()[-1])
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_restore_undoes_a_bad_deploy_with_all_data_and_can_be_undone(node, tmp_path, engine):
+    app = LedgerApp(node, f"shop-{engine}", engine)
+    app.deploy(tmp_path / "shop", "1")
+    app.add("a")
+    assert f"freecloud apps restore {app.name} --to 1" in app.deploy(tmp_path / "shop", "2").err
+    app.add("b")
+
+    unasked = node.run("apps", "restore", app.name)
+    assert unasked.status == 2 and unasked.err.count("is undone") == 3, unasked.err
+    undo = restore(app)
+    assert (app.version(), app.entries()) == ("1", ["a"])
+    restore(app, *undo)
+    assert (app.version(), app.entries()) == ("2", ["a", "b"])
+
+    app.run("apps", "checkpoint", app.name)
+    app.wreck()
+    restore(app)
+    assert app.entries() == ["a", "b"]
+    assert not any(each["gaps"] for each in app.history())
+
+
+def test_a_wrong_secret_is_undone_and_the_data_stays(node, tmp_path):
+    app = LedgerApp(node, "keys")
+    app.run("secrets", "set", "SHARED=right")
+    app.run("secrets", "set", "OWN=right", "--app", "keys")
+    app.deploy(tmp_path / "keys", "1", "secrets: [SHARED]")
+    app.run("secrets", "set", "OWN=wrong", "--app", "keys")
+    app.run("secrets", "set", "SHARED=wrong")
+    app.add("a")
+
+    first = str(app.history()[-1]["number"])
+    plan = app.run("apps", "restore", "keys", "--to", first, "--dry-run", "--json")
+    assert (plan.json["secrets"], plan.json["losses"]) == (["keys/OWN", "SHARED"], [])
+    assert "right" not in plan.out and not misfits_printed("apps restore --dry-run", plan.out)
+    restore(app, "--to", first)
+    assert (app.entries(), app.shell("echo $OWN $SHARED")) == (["a"], "right right\n")
+
+
+def test_a_restore_widens_no_access_and_needs_no_stored_release(node, tmp_path):
+    app = LedgerApp(node, "blog")
+    app.deploy(tmp_path / "blog", "1", "public: true\ndomains: [blog.example.com]")
+    app.add("a")
+    app.run("apps", "checkpoint", "blog")
+    app.run("apps", "remove", "blog")
+    app.deploy(tmp_path / "blog", "2")
+    app.add("b")
+
+    restore(app, "--to", "1")
+    assert (app.version(), app.entries()) == ("1", ["a"])
+    assert "blog.example.com" not in app.run("domains", "list").out
+    assert not is_public(app)
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_removed_app_comes_back_until_it_is_purged(node, tmp_path, engine):
+    app = LedgerApp(node, f"wiki-{engine}", engine)
+    app.run("secrets", "set", "KEY=kept", "--app", app.name)
+    app.deploy(tmp_path / "wiki", "1", "release_command: echo ran >> data/released")
+    app.shell("rm data/released")
+    app.run("domains", "add", f"{app.name}.example.com", "--app", app.name)
+    app.add("a")
+    app.run("apps", "remove", app.name)
+    assert "freecloud apps restore" in app.run("apps", "removed").err
+
+    restore(app)
+    assert (app.entries(), app.shell("echo $KEY")) == (["a"], "kept\n")
+    assert f"{app.name}.example.com" in app.run("domains", "list").out
+
+    app.run("apps", "remove", app.name)
+    app.run("apps", "purge", app.name, "--yes")
+    assert "no app or project" in node.run("apps", "restore", app.name, "--yes").err
+
+
+def test_a_restore_leaves_the_data_that_another_app_uses(node, tmp_path):
+    app = LedgerApp(node, "crm")
+    app.deploy(tmp_path / "crm", "1")
+    app.add("a")
+    app.run("apps", "checkpoint", "crm")
+    (other := tmp_path / "report").mkdir()
+    (other / "app.yaml").write_text("name: report\nkind: worker\ncommand: sleep 999\ndatabase: crm\nbucket: crm-files")
+    app.run("deploy", str(other))
+
+    plan = app.run("apps", "restore", "crm", "--dry-run", "--json").json
+    assert (plan["tables"], plan["buckets"], len(plan["volumes"])) == ([], [], 1)
+    assert sum("also used by report" in text for text in plan["warnings"]) == 2
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_clone_is_private_waits_for_its_secrets_and_cannot_reach_the_original(node, tmp_path, engine):
+    app, copy = LedgerApp(node, f"live-{engine}", engine), LedgerApp(node, f"test-{engine}", engine)
+    app.run("secrets", "set", "SMTP=real", "PAYMENTS=real", "--app", app.name)
+    more = f"public: true\ndomains: [{app.name}.example.com]\ngenerated_secrets: [KEY]\n"
+    app.deploy(tmp_path / "live", "1", more + "cron: [{name: mail, schedule: '0 3 * * *', command: 'true'}]")
+    app.add("a")
+
+    cloned = app.run("apps", "clone", app.name, copy.name, "--keep-secret", "SMTP")
+    assert "until you confirm these secrets: PAYMENTS" in cloned.err
+    assert "PAYMENTS" in node.run("apps", "start", copy.name).err
+    copy.run("secrets", "set", "PAYMENTS=sandbox", "--app", copy.name)
+    copy.run("apps", "start", copy.name)
+    assert copy.entries() == ["a"]
+    assert (
+        copy.shell("echo $SMTP $PAYMENTS $BUCKET_NAME $KEY") == f"real sandbox {copy.bucket} {app.shell('echo $KEY')}"
+    )
+    assert is_public(app) and not is_public(copy) and not node.client.get(f"/v1/apps/{copy.name}")["cron"]
+
+    copy.add("b")
+    copy.run("apps", "unset", copy.name, "cron")
+    assert node.client.get(f"/v1/apps/{copy.name}")["cron"] and copy.entries() == ["a", "b"]
+    assert copy.shell("echo $BUCKET_NAME") == f"{copy.bucket}\n"
+    copy.wreck()
+    succeeded(node.run("apps", "remove", copy.name))
+    copy.run("apps", "purge", copy.name, "--yes")
+    assert app.entries() == ["a"]
+    assert "that name is in use" in node.run("apps", "clone", app.name, app.name).err

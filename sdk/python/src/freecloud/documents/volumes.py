@@ -19,7 +19,7 @@ VolumeState = Literal[
 ]
 VolumeAction = Literal["snapshot", "move", "restore", "import", "recover", "convert"]
 VolumePhase = Literal["saving", "copying", "stopping", "finishing", "starting", "done"]
-SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change"]
+SnapshotReason = Literal["schedule", "manual", "deploy", "restore", "move", "backup", "change", "checkpoint"]
 CopyState = Literal["serving", "streaming", "copying", "waiting", "starting", "handing-over", "failed", "unreachable"]
 
 

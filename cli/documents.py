@@ -210,6 +210,16 @@ class VolumeExported(TypedDict):
     size_bytes: int  # size of the archive
 
 
+class SnapshotFileSaved(TypedDict):
+    """A file or folder that was saved from the snapshot of a volume."""
+
+    app: str  # app name
+    volume: str  # volume name
+    snapshot: int  # number of the snapshot
+    output: str  # local path
+    skipped: int  # number of a folder's entries that were left out, such as links that lead out of it
+
+
 class ObjectContent(TypedDict):
     """An object and its content."""
 
@@ -420,6 +430,8 @@ PRINTED: dict[str, Any] = {
     "volumes snapshots": volumes.VolumeSnapshots,
     "volumes snapshot": volumes.VolumeProgress,
     "volumes restore": volumes.VolumeProgress,
+    "volumes files": volumes.SnapshotFiles,
+    "volumes files --output": SnapshotFileSaved,
     "volumes export": VolumeExported,
     "volumes extract": VolumeExtracted,
     "volumes import": volumes.VolumeProgress,

@@ -244,6 +244,7 @@ class Client:
         self,
         method: str,
         path: str,
+        /,
         *,
         body: Mapping[str, Any] | None = None,
         accept: str = "",

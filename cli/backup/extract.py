@@ -150,7 +150,7 @@ def _files(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable
         with _new_file(options.output) as file:
             return extract_files.write_file(entries, Wanted(bucket, options.file, options.deleted), file)
     prefix = "" if options.folder in (None, "/", ".") else options.folder.removesuffix("/") + "/"
-    with _new_folder(Path(options.output)) as folder:
+    with new_folder(Path(options.output)) as folder:
         return extract_files.write_folder(entries, Wanted(bucket, prefix, options.deleted), folder, warn)
 
 
@@ -162,7 +162,7 @@ def _volume(options: argparse.Namespace, entries: Iterator[Entry], warn: Callabl
     if _wants_tar(options):
         with _new_file(options.output) as file:
             return extract_volumes.write_tar(entries, options.volume, file)
-    with _new_folder(Path(options.output)) as folder:
+    with new_folder(Path(options.output)) as folder:
         return extract_volumes.write_folder(entries, options.volume, folder, warn)
 
 
@@ -186,7 +186,7 @@ def _new_file(name: str) -> Iterator[BinaryIO]:
 
 
 @contextmanager
-def _new_folder(path: Path) -> Iterator[Path]:
+def new_folder(path: Path) -> Iterator[Path]:
     """Yield a private folder whose content moves to `path` if the block ends without an error."""
     exists = path.is_dir()
     with tempfile.TemporaryDirectory(".part", ".extract-", path if exists else path.parent) as beside:

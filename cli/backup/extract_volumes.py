@@ -45,7 +45,7 @@ def write_folder(entries: Iterator[Entry], wanted: str, folder: Path, warn: Warn
         shutil.rmtree(folder)  # it may hold an attempt that broke off
         folder.mkdir(0o700)
         try:
-            counts = _unpack(tar, folder, warn)
+            counts = unpack(tar, folder, warn)
         except tarfile.TarError as error:
             _read_to_end(tar)
             raise DamagedError(f"cannot extract volume {wanted}", why=f"its tar archive is invalid: {error}") from error
@@ -75,9 +75,10 @@ def _read_to_end(tar: BinaryIO) -> None:
         pass
 
 
-def _unpack(source: BinaryIO, folder: Path, warn: Warn) -> Counts:
+def unpack(source: BinaryIO, folder: Path, warn: Warn) -> Counts:
+    """Write a tar archive from a buffered reader into an empty folder."""
     counts = {"files": 0, "bytes": 0, "skipped": 0}
-    if not source.peek(1):  # type: ignore[attr-defined]  # `tar_of` returns a buffered reader
+    if not source.peek(1):  # type: ignore[attr-defined]
         return counts
     with tarfile.open(fileobj=source, mode="r|") as tar:
         while (member := tar.next()) is not None:

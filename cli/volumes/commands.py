@@ -19,6 +19,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     restore = _of_volume(place, "restore", "replace volumes with a snapshot of them", operations.restore, "notes 12")
     restore.add_argument("snapshot", type=int, metavar="SNAPSHOT", help="its number; see `volumes snapshots`")
     confirmation.add_flags(restore, "restoring")
+    _add_files(place)
     _add_transfers(place)
     move = _of_app(place, "move", "move an app and its volumes to another node", operations.move, "notes pi")
     about(move, "to", "node", nargs="?", metavar="NODE", help="the new node (default: one that has room)")
@@ -37,6 +38,21 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     _add_set_aside(remove, "delete a set-aside folder or a kept store instead (default: all of them)")
     for each in (recover, remove):
         each.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _add_files(place: Any) -> None:
+    summary = "list the files of a snapshot, or save one file or folder of it"
+    files = _of_volume(place, "files", summary, _files, "notes uploads/a.jpg --snapshot 12 -o .")
+    files.add_argument("path", nargs="?", default="", metavar="PATH", help="a path in the volume (default: its top)")
+    files.add_argument("--snapshot", type=int, metavar="N", help="its number (default: the volume's newest)")
+    text = "save it under this new name, in this folder, or to - for stdout; a folder can also be saved as NAME.tar"
+    files.add_argument("-o", "--output", metavar="TARGET", help=text)
+
+
+def _files(options: argparse.Namespace) -> int:
+    from cli.volumes.snapshot_files import run
+
+    return run(options)
 
 
 def _add_transfers(place: Any) -> None:

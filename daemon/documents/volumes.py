@@ -129,6 +129,29 @@ class VolumeSnapshot(TypedDict):
     volumes: list[SnapshotVolume]  # The volumes that it holds
 
 
+class SnapshotEntry(TypedDict):
+    """A file, folder or link in a snapshot."""
+
+    name: str  # Bytes that are not UTF-8 appear as U+FFFD
+    type: Literal["file", "folder", "link", "other"]  # Only files and folders can be downloaded
+    size_bytes: int  # Of a file; otherwise 0
+    mode: int  # Its permission bits
+    modified_at: str  # Its modification time (ISO 8601, UTC)
+
+
+class SnapshotFiles(TypedDict):
+    """A path in the snapshot of a volume."""
+
+    app: str  # Name of the app
+    volume: str  # Name of the volume
+    snapshot: int  # Number of the snapshot
+    created_at: str  # When the snapshot was taken
+    path: str  # From the top of the volume; empty for the top itself
+    type: Literal["file", "folder", "link", "other"]  # What is at that path
+    entries: list[SnapshotEntry]  # Up to 5,000 of a folder's entries, by name; for anything else, its own entry
+    next_offset: int | None  # The `offset` of the next page; null on the last
+
+
 class VolumeSnapshots(TypedDict):
     """The snapshots of an app's volumes."""
 

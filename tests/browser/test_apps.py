@@ -2,6 +2,7 @@
 
 import re
 import socket
+import tarfile
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -166,7 +167,7 @@ def test_a_service_shows_its_connections_and_its_volume_is_saved_and_restored(pa
     expect(page.locator("main a[target=_blank]")).to_have_count(0)
     check_screen(page, "app-network")
 
-    shell("echo first > data/note")
+    shell("echo first > data/note; mkdir 'data/<b>'; echo inner > 'data/<b>/deep'; : > 'data/<b>/empty'")
     open_tab(page, "Volumes")
     expect(page.get_by_role("list", name="Volumes")).to_contain_text(re.compile("In use.* of 10 MiB"))
     button(page, "Take snapshot").click()
@@ -178,6 +179,19 @@ def test_a_service_shows_its_connections_and_its_volume_is_saved_and_restored(pa
     check_screen(page, "app-volumes")
 
     shell("echo second > data/note")
+    button(page, f"Files of snapshot {number}").click()
+    button(page, "<b>").click()
+    for name, content in (("deep", "inner\n"), ("empty", "")):
+        with page.expect_download() as download:
+            button(page, f"Download {name}").click()
+        assert (download.value.suggested_filename, download.value.path().read_text()) == (name, content)
+    page.get_by_role("navigation", name="Folder").get_by_role("button", name="data").click()
+    with page.expect_download() as download:
+        button(page, "Download <b>").click()
+    with tarfile.open(download.value.path()) as archive:
+        assert archive.getnames() == ["deep", "empty"]
+    check_screen(page, "app-snapshot-files")
+    submit(page, "Done")
     button(page, f"Restore snapshot {number}").click()
     check_screen(page, "app-restore")
     button(page.get_by_role("dialog"), "Restore").click()

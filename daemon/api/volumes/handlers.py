@@ -90,7 +90,7 @@ async def take_snapshot(call: Call) -> Lines[VolumeProgress]:
     reason = (await json_of(call, SNAPSHOT)).get("reason") or Reason.MANUAL.value
     if reason not in (Reason.MANUAL.value, Reason.BACKUP.value):
         raise UsageError("field 'reason' must be manual or backup")
-    view = await _latest_view(call.services)
+    view = await latest_view(call.services)
     record = requests.record_of(view, call.path("app"))
     requests.require_node(view, record, "take a snapshot of")
     progress = Progress(call.services, record.app, "snapshot", (each.name for each in record.volumes), record.node)
@@ -124,7 +124,7 @@ async def move_volumes(call: Call) -> Lines[VolumeProgress]:
 
 async def recover_volumes(call: Call) -> Lines[VolumeProgress]:
     wanted, services, app = await json_of(call, RECOVER), call.services, call.path("app")
-    view = await _latest_view(services)
+    view = await latest_view(services)
     node, force, notes = _node(services, wanted.get("node")), bool(wanted.get("force")), list[str]()
     if requests.record_of(view, app).replication is not None:
         from daemon.api.volumes import stores
@@ -151,7 +151,7 @@ async def check_imports(call: Call) -> ImportRoom:
     is_valid = all(re.fullmatch(NAME, app) and type(size) is int and 0 <= size < 1 << 62 for app, size in sizes.items())
     if not is_valid or len(sizes) > ITEMS_MAX:
         raise UsageError(f"field 'sizes' must have up to {ITEMS_MAX} names of apps, each with a number of bytes")
-    view = await _latest_view(services)
+    view = await latest_view(services)
     nodes = requests.check_import_room(view, sizes)
     await check_room(services, services.chunks, services.files, sum(sizes.values()), BUCKET)
     return {"nodes": {app: view.name_of(node) for app, node in nodes.items()}}
@@ -236,7 +236,7 @@ async def export_volume(call: Call) -> Content:
     number, folder = _given(call, "snapshot"), _given(call, "set_aside")
     if (number is None) == (folder is None):
         raise UsageError("an export needs either the parameter 'snapshot' or 'set_aside'")
-    view = await _latest_view(services)
+    view = await latest_view(services)
     source: Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
     if number is not None:
         if not (number.isascii() and number.isdigit() and len(number) < 16):
@@ -278,7 +278,7 @@ def _require_up(view: ClusterView, node: NodeId, what: str) -> None:
 
 
 async def cancel_operation(call: Call) -> VolumeOperation:
-    view = await _latest_view(call.services)
+    view = await latest_view(call.services)
     record = requests.record_of(view, call.path("app"))
     if (operation := operation_of(record)) is None:
         raise MissingError(f"no operation on the volumes of {record.app} is in progress")
@@ -297,7 +297,7 @@ async def remove_volume(call: Call) -> VolumesRemoved:
 
 
 async def remove_set_aside(call: Call) -> VolumesRemoved:
-    app, view, is_real = call.path("app"), await _latest_view(call.services), not call.is_set("dry_run")
+    app, view, is_real = call.path("app"), await latest_view(call.services), not call.is_set("dry_run")
     name, id_ = _given(call, "volume"), _given(call, "id")
     stores = _kept_stores(call.services, app, id_) if name is None else []  # a store holds all volumes of its app
     kept = _set_aside(call.services, app, name, id_, may_be_empty=bool(stores))
@@ -344,7 +344,7 @@ def _progress(services: Services, begin: BeginOperation | RequestMove) -> Progre
     return Progress(services, begin.app, operation.kind.value, operation.names, operation.target)
 
 
-async def _latest_view(services: Services) -> ClusterView:
+async def latest_view(services: Services) -> ClusterView:
     await services.ledger.read_barrier(deadline=change_deadline(services))
     return current_view(services)
 

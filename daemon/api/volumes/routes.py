@@ -11,6 +11,8 @@ from daemon.apps.volumes import warnings
 from daemon.documents.volumes import (
     ImportRoom,
     ReplicationSupport,
+    SnapshotEntry,
+    SnapshotFiles,
     SnapshotVolume,
     VolumeOperation,
     VolumeProgress,
@@ -31,6 +33,7 @@ ROOM = schema(("sizes",), sizes="object")
 PATH = "/v1/volumes/{app}"
 
 _handler = partial(LazyHandler, "daemon.api.volumes.handlers")
+_files_handler = partial(LazyHandler, "daemon.api.volumes.snapshot_files")
 
 
 def _streamed(
@@ -111,6 +114,26 @@ OPERATIONS: tuple[Operation[Any], ...] = (
         SnapshotVolume,
         media_type=CONTENT,
         query=schema((), volume="string", snapshot="integer", set_aside="string"),
+        is_job=True,
+    ),
+    Operation(
+        "GET",
+        f"{PATH}/files",
+        "admin",
+        "List a folder of a volume's snapshot",
+        _files_handler("list_files"),
+        SnapshotFiles,
+        query=schema((), volume="string", snapshot="integer", path="string", offset="integer"),
+    ),
+    Operation(
+        "GET",
+        f"{PATH}/files/content",
+        "admin",
+        "Download a file of a volume's snapshot, or a folder as a tar archive",
+        _files_handler("download_file"),
+        SnapshotEntry,
+        media_type=CONTENT,
+        query=schema((), volume="string", snapshot="integer", path="string"),
         is_job=True,
     ),
     Operation(

@@ -127,8 +127,7 @@ class File:
 
     @contextmanager
     def create_file(self) -> Iterator[BinaryIO]:
-        if os.path.lexists(self.path):
-            raise ConflictError(f"{self.path} already exists", hint="choose another name, or name a folder")
+        self._require_absent()
         if not self.path.parent.is_dir():
             raise MissingError(f"folder {self.path.parent} does not exist")
         descriptor, unfinished = tempfile.mkstemp(".part", f".{self.path.name[:PART_NAME_CHARS]}.", self.path.parent)
@@ -137,6 +136,7 @@ class File:
                 yield file
                 file.flush()
                 os.fsync(descriptor)
+            self._require_absent()  # another program may have created it meanwhile
             Path(unfinished).rename(self.path)
         finally:
             Path(unfinished).unlink(missing_ok=True)
@@ -147,6 +147,10 @@ class File:
             os.fsync(folder)
         finally:
             os.close(folder)
+
+    def _require_absent(self) -> None:
+        if os.path.lexists(self.path):
+            raise ConflictError(f"{self.path} already exists", hint="choose another name, or name a folder")
 
     def open(self) -> BinaryIO:
         try:

@@ -27,7 +27,7 @@ FIFOS_MAX = 10_000
 
 def dump(restic: Program, repository: Repository, snapshot: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
     """Run `restic dump` during the block. The stream raises a FreecloudError in place of its end if restic fails."""
-    return _output(restic, repository, "dump", "--archive", "tar", snapshot, "/")
+    return output(restic, repository, "dump", "--archive", "tar", snapshot, "/")
 
 
 async def container_head(restic: Program | None, repository: Repository, snapshot: str, ownership: Ownership) -> bytes:
@@ -35,7 +35,7 @@ async def container_head(restic: Program | None, repository: Repository, snapsho
     members = [marks.first_entry(ownership.uid, ownership.gid, ownership.mode, is_foreign=ownership.is_foreign)]
     if restic is not None:
         rest = b""
-        async with _output(restic, repository, "ls", snapshot) as listing:
+        async with output(restic, repository, "ls", snapshot) as listing:
             async for chunk in listing:
                 lines, _, rest = (rest + chunk).rpartition(b"\n")
                 members += _fifos(lines) if b'"fifo"' in lines else ()
@@ -61,7 +61,8 @@ async def prefixed(head: bytes, stream: AsyncIterator[bytes]) -> AsyncGenerator[
 
 
 @asynccontextmanager
-async def _output(restic: Program, repository: Repository, *arguments: str) -> AsyncIterator[AsyncIterator[bytes]]:
+async def output(restic: Program, repository: Repository, *arguments: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Run a command of restic that only reads, and stream its output."""
     command = [str(restic.path), *OPTIONS, "--quiet", "--no-lock", "--no-cache", *arguments]
     try:
         process = await trio.lowlevel.open_process(

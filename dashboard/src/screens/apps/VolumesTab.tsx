@@ -1,4 +1,4 @@
-import { Camera, History } from "lucide-react";
+import { Camera, FolderOpen, History } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
@@ -17,6 +17,7 @@ import { command } from "@/lib/command";
 import { formatBytes, formatDuration } from "@/lib/format";
 import { NodeLink } from "@/screens/apps/parts";
 import { KeptStoreItem, ReplicationCard } from "@/screens/apps/ReplicationCard";
+import { SnapshotFilesDialog } from "@/screens/apps/SnapshotFilesDialog";
 import { RestoreDialog, SnapshotDialog } from "@/screens/apps/VolumeDialogs";
 import type { App, SetAsideFolder, Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@sdk/schema";
 
@@ -67,6 +68,7 @@ const REASONS: Record<VolumeSnapshot["reason"], string> = {
 export function VolumesTab({ app: { name, volumes } }: { app: App }) {
   const app = volumes?.[0]?.app ?? name; // a container may mount the volumes of another app
   const [dialog, setDialog] = useState<VolumeSnapshot | "snapshot">();
+  const [browsed, setBrowsed] = useState<VolumeSnapshot>();
   const state = useQuery(
     `volumes/${app}`,
     async (signal) => {
@@ -89,7 +91,12 @@ export function VolumesTab({ app: { name, volumes } }: { app: App }) {
           <>
             <VolumesCard listed={listed} />
             {listed.volumes.length > 0 && (
-              <SnapshotsCard snapshots={snapshots} blockedBy={whyBlocked(listed)} onOpen={setDialog} />
+              <SnapshotsCard
+                snapshots={snapshots}
+                blockedBy={whyBlocked(listed)}
+                onOpen={setDialog}
+                onBrowse={setBrowsed}
+              />
             )}
           </>
         )}
@@ -97,6 +104,7 @@ export function VolumesTab({ app: { name, volumes } }: { app: App }) {
       <Command text={command("volumes", "list", app)} />
       {dialog === "snapshot" && <SnapshotDialog app={app} onClose={close} />}
       {typeof dialog === "object" && <RestoreDialog app={app} snapshot={dialog} onClose={close} />}
+      {browsed && <SnapshotFilesDialog app={app} snapshot={browsed} onClose={() => setBrowsed(undefined)} />}
     </>
   );
 }
@@ -239,9 +247,10 @@ interface SnapshotsCardProps {
   snapshots: VolumeSnapshot[];
   blockedBy: string | undefined;
   onOpen: (dialog: VolumeSnapshot | "snapshot") => void;
+  onBrowse: (snapshot: VolumeSnapshot) => void;
 }
 
-function SnapshotsCard({ snapshots, blockedBy, onOpen }: SnapshotsCardProps) {
+function SnapshotsCard({ snapshots, blockedBy, onOpen, onBrowse }: SnapshotsCardProps) {
   return (
     <Card>
       <CardHeader title="Snapshots" description="Earlier contents of the volumes, in the mesh's file store.">
@@ -277,7 +286,16 @@ function SnapshotsCard({ snapshots, blockedBy, onOpen }: SnapshotsCardProps) {
                 <TableCell className="max-sm:hidden">
                   {snapshot.volumes.map(({ name, size_bytes }) => `${name} (${formatBytes(size_bytes)})`).join(", ")}
                 </TableCell>
-                <TableCell className="text-right">
+                <TableCell className="space-x-2 text-right whitespace-nowrap">
+                  <ActionButton
+                    scope="admin"
+                    variant="outline"
+                    size="sm"
+                    aria-label={`Files of snapshot ${snapshot.number}`}
+                    onClick={() => onBrowse(snapshot)}
+                  >
+                    <FolderOpen className="max-sm:hidden" /> Files
+                  </ActionButton>
                   <ActionButton
                     scope="admin"
                     variant="outline"

@@ -75,8 +75,10 @@ async def needed_by(
     buckets: Sequence[BucketFacts],
     indexes: Iterable[Opened],
     listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
+    *,
+    with_old_copies: bool = True,
 ) -> ReferencedChunks:
-    """Return the names of all chunks that any version or part references. Raises as `listed`.
+    """Return the names of all chunks that any version, old copy or part references. Raises as `listed`.
 
     Args:
         buckets: All buckets, to estimate the number of chunks.
@@ -85,7 +87,7 @@ async def needed_by(
     """
     needed = ReferencedChunks(chunks_estimate(buckets), random.Random())
     for opened in indexes:
-        await _add_all(needed, opened, listed)
+        await _add_all(needed, opened, listed, with_old_copies=with_old_copies)
     return needed
 
 
@@ -128,11 +130,15 @@ async def pages_of(opened: Opened) -> AsyncGenerator[list[tuple[BucketFacts, Ver
 
 
 async def _add_all(
-    needed: ReferencedChunks, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
+    needed: ReferencedChunks,
+    opened: Opened,
+    listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
+    *,
+    with_old_copies: bool,
 ) -> None:
     async for versions in pages_of(opened):
         for bucket, version in versions:
-            if not isinstance(version.record, StoredObject):
+            if not isinstance(version.record, StoredObject) or (version.old_copy and not with_old_copies):
                 continue
             content = version.record.content
             if content.depth > 0:

@@ -602,8 +602,8 @@ class Files:
         with self.index(bucket_name) as index:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
-    async def needed_chunks(self, *, is_fresh: bool = True) -> ReferencedChunks:
-        """Return the names of all chunks that any version or part references. Call it after a ledger read barrier.
+    async def needed_chunks(self, *, is_fresh: bool = True, with_old_copies: bool = True) -> ReferencedChunks:
+        """Return the names of all chunks that the indexes reference. Call it after a ledger read barrier.
 
         Args:
             is_fresh: False gives an estimate from this node's copies, which wakes no group. Delete nothing by it.
@@ -613,7 +613,9 @@ class Files:
         """
         if is_fresh:
             await self.indexes.catch_up_groups(deadline=trio.current_time() + CATCH_UP_S)
-        return await needed_by(self.buckets(or_removed=True), self.indexes.each(), self.chunks_of)
+        return await needed_by(
+            self.buckets(or_removed=True), self.indexes.each(), self.chunks_of, with_old_copies=with_old_copies
+        )
 
     async def chunks_allowing_one_copy(self) -> ReferencedChunks:
         """Estimate the chunks of the buckets that allow one copy. Raises if a list of chunks cannot be read."""

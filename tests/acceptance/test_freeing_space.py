@@ -45,4 +45,5 @@ def test_status_shows_the_space_that_removed_files_still_take(folder):
         assert node.run("storage", "upload", str(folder / "big")).status == 0
         wait_until("nothing is pending", lambda: node.client.get("/v1/files")["pending_bytes"] == 0)
         assert node.run("storage", "rm", "big").status == 0
+        assert node.run("storage", "purge-old", "big").status == 0
         wait_until("it is pending", lambda: "3.0 MiB of removed files" in node.run("storage", "status").out)

@@ -161,6 +161,7 @@ def test_garbage_is_collected_while_the_laptop_sleeps_and_it_can_be_removed_asle
         wait_mirrored(server)
         with suspended(laptop):
             objects.delete(server, "deleted")
+            ok(server, "storage", "purge-old", "--bucket", "photos", "/")
             wait_until("the server has collected", lambda: files(server)["chunks_here"] == 1, 90)
         wait_until("the laptop has collected", lambda: files(laptop)["chunks_here"] == 1)
         assert files(server)["chunks_here"] == 1

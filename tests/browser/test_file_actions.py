@@ -245,6 +245,7 @@ def test_old_copies_are_purged_and_a_bucket_with_only_old_versions_is_removed(pa
     _bucket(node, "leftovers", {"a": "1"})
     _put(node, "leftovers", "a", "2")
     visit(page, "/files/leftovers")
+    _click(page, "Deleted files")
     _click(page, "Old copies")
     check_screen(page, "files-old-copies")
     _click(dialog, "Delete them")

@@ -1,6 +1,6 @@
-"""The `files` section of a backup: buckets with their settings, and all versions of their objects.
+"""The `files` section of a backup: buckets with their settings, and all versions of their objects, but no old copies.
 
-    bucket          name, quota_bytes, versioning, expiry, min_copies; repeated after the objects if it changed
+    bucket          name, quota_bytes, versioning, expiry, min_copies, keeps_old_copies; repeated if it changed
     object          bucket, key, number, modified_ms, size_bytes, etag, content_type, headers
     delete-marker   bucket, key, number, modified_ms
 

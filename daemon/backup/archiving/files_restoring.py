@@ -92,6 +92,9 @@ class _Restorer:
             min_copies = settings.get("min_copies", 2)  # it precedes the objects, which may not fit otherwise
             if min_copies != 2 or (found and found[0].get("min_copies", 2) != 2):
                 changes["min_copies"] = min_copies
+            keeps = settings.get("keeps_old_copies", True)
+            if not keeps or (found and "old_copies" in found[0] and not found[0]["old_copies"]["enabled"]):
+                changes["keeps_old_copies"] = keeps
             if settings["versioning"] != "never" or (found and found[0]["versioning"] == "on"):
                 changes["versioning"] = "on" if settings["versioning"] == "on" else "off"
             self._client.call("PATCH", f"/v1/buckets/{segment(name)}", body=changes)

@@ -174,6 +174,7 @@ def _settings(bucket: Bucket) -> dict[str, Any]:
         "versioning": bucket["versioning"],
         "expiry": bucket["expiry"],
         "min_copies": bucket.get("min_copies", 2),  # a node of 0.3.0 does not send it
+        "keeps_old_copies": bucket["old_copies"]["enabled"] if "old_copies" in bucket else True,
     }
 
 

@@ -23,7 +23,10 @@ NAMES_PER_TURN = 512
 
 
 class MeshSource:
-    """Lists the file chunks that the mesh's objects need, and fetches them for copying to an external bucket."""
+    """Lists the file chunks that the mesh's objects need, and fetches them for copying to an external bucket.
+
+    Old copies are left out, because they would take the room of present files under a remote's cap.
+    """
 
     def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
         self._core = core
@@ -48,6 +51,8 @@ class MeshSource:
                 for bucket, version in page:
                     if not isinstance(version.record, StoredObject) or version.record.content.depth == INLINE:
                         continue
+                    if version.old_copy:
+                        continue
                     try:
                         async for name in files.chunks_of(bucket, version.record.content):
                             yield name
@@ -58,7 +63,7 @@ class MeshSource:
 
     async def needed(self) -> ReferencedChunks:
         await self._core.ledger.read_barrier(deadline=trio.current_time() + BARRIER_S)
-        return await self._files.needed_chunks()
+        return await self._files.needed_chunks(with_old_copies=False)
 
     async def fetch(self, name: bytes) -> bytes:
         sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)

@@ -1,4 +1,4 @@
-import { Archive, Copy, FolderPlus, FolderUp, Globe, History, Link2, Undo2, Upload } from "lucide-react";
+import { Archive, Copy, FolderPlus, FolderUp, Globe, History, Link2, Upload } from "lucide-react";
 import { type ChangeEvent, useRef, useState } from "react";
 import { Link } from "wouter";
 
@@ -16,7 +16,6 @@ import { DropOverlay } from "@/screens/files/DropOverlay";
 import { FolderCard } from "@/screens/files/FolderCard";
 import { CopiesDialog, NewFolderDialog, VersioningDialog } from "@/screens/files/ObjectDialogs";
 import { countCopies } from "@/screens/files/oldCopies";
-import { OldCopiesDialog } from "@/screens/files/OldCopyDialogs";
 import { fromChooser, fromDrop, type PickedFile } from "@/screens/files/picked";
 import { PublicBadge, PublicCard, PublicDialog } from "@/screens/files/PublicAccess";
 import { usePublicBuckets } from "@/screens/files/publicBuckets";
@@ -48,7 +47,6 @@ export function BucketScreen({ bucket }: { bucket: string }) {
   const [isListingLinks, setListingLinks] = useState(false);
   const [isSettingVersioning, setSettingVersioning] = useState(false);
   const [isSettingCopies, setSettingCopies] = useState(false);
-  const [isSettingOldCopies, setSettingOldCopies] = useState(false);
   const published = usePublicBuckets();
   const publicSettings = published.find(bucket);
   const fileChooser = useRef<HTMLInputElement>(null);
@@ -87,14 +85,6 @@ export function BucketScreen({ bucket }: { bucket: string }) {
         onClick={() => setSettingVersioning(true)}
       >
         <History /> Versioning
-      </ActionButton>
-      <ActionButton
-        scope="data"
-        variant="outline"
-        disabled={isAllowed && !facts}
-        onClick={() => setSettingOldCopies(true)}
-      >
-        <Undo2 /> Old copies
       </ActionButton>
       <ActionButton
         scope="data"
@@ -174,14 +164,6 @@ export function BucketScreen({ bucket }: { bucket: string }) {
           minCopies={facts.min_copies}
           onChanged={found.reload}
           onClose={() => setSettingCopies(false)}
-        />
-      )}
-      {isSettingOldCopies && facts && (
-        <OldCopiesDialog
-          bucket={bucket}
-          copies={facts.old_copies}
-          onChanged={found.reload}
-          onClose={() => setSettingOldCopies(false)}
         />
       )}
       {isNamingFolder && <NewFolderDialog bucket={bucket} folder={folder} onClose={() => setNamingFolder(false)} />}

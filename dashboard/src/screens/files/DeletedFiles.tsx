@@ -11,9 +11,10 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { formatBytes } from "@/lib/format";
 import { folderRoute, storageCommand } from "@/screens/files/keys";
 import type { ObjectAction } from "@/screens/files/ObjectActions";
-import { RestoreFolderDialog } from "@/screens/files/OldCopyDialogs";
+import { OldCopiesDialog, RestoreFolderDialog } from "@/screens/files/OldCopyDialogs";
 import { RowButton } from "@/screens/files/RowButton";
 import { type DeletedFile, findDeleted, restoreVersion } from "@/screens/files/versions";
+import type { OldCopies } from "@sdk/schema";
 
 interface DeletedFilesProps {
   bucket: string;
@@ -21,24 +22,29 @@ interface DeletedFilesProps {
   filter: string;
   /** The list is loaded again when this number changes. */
   changes: number;
+  copies: OldCopies | undefined;
   onAct: (action: ObjectAction) => void;
   onChanged: () => void;
 }
 
 /** List the deleted files of a folder that can still be restored, and its subfolders that have some. */
-export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged }: DeletedFilesProps) {
+export function DeletedFiles({ bucket, folder, filter, changes, copies, onAct, onChanged }: DeletedFilesProps) {
   const [rounds, setRounds] = useState(1);
   const state = useQuery(folder + filter, (signal) => findDeleted(bucket, folder, filter, rounds, signal));
   const { reload } = state;
   useEffect(reload, [reload, changes, rounds]);
   const [chosen, setChosen] = useState<DeletedFile | string>();
+  const [isManaging, setManaging] = useState(false);
   const restore = async ({ key, last, newest }: DeletedFile) => {
     await restoreVersion(bucket, last, newest).finally(onChanged);
     return `Restored ${key}`;
   };
   return (
     <>
-      <div className="flex justify-end px-4 pb-3">
+      <div className="flex justify-end gap-2 px-4 pb-3">
+        <ActionButton scope="data" variant="outline" size="sm" disabled={!copies} onClick={() => setManaging(true)}>
+          <History /> Old copies
+        </ActionButton>
         <ActionButton scope="data" variant="outline" size="sm" onClick={() => setChosen(folder)}>
           <RotateCcw /> Restore this {folder ? "folder" : "bucket"}
         </ActionButton>
@@ -91,6 +97,9 @@ export function DeletedFiles({ bucket, folder, filter, changes, onAct, onChanged
             Look for more
           </Button>
         </div>
+      )}
+      {isManaging && copies && (
+        <OldCopiesDialog bucket={bucket} copies={copies} onChanged={onChanged} onClose={() => setManaging(false)} />
       )}
       {typeof chosen === "string" && (
         <RestoreFolderDialog

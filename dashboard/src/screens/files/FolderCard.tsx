@@ -107,6 +107,7 @@ export function FolderCard({ bucket, folder, facts, onChanged }: FolderCardProps
               folder={folder}
               filter={filter}
               changes={changes}
+              copies={facts?.old_copies}
               onAct={act}
               onChanged={refresh}
             />

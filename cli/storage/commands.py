@@ -421,9 +421,9 @@ def remove_objects(options: argparse.Namespace) -> int:
     if options.recursive:
         keys = list(dict.fromkeys(each for key in keys for each in _keys_under(client, options, key)))
     is_final = options.all_versions or options.version is not None
-    if len(keys) >= MANY and confirmation.is_due(options):
+    if (len(keys) >= MANY or options.confirm) and confirmation.is_due(options):
         fate = "permanently" if is_final else buckets.fate_of_deleted(client, options.bucket)
-        confirmation.require(f"Delete {len(keys)} files from bucket {options.bucket}, {fate}?")
+        confirmation.require(f"Delete {output.count(len(keys), 'file')} from bucket {options.bucket}, {fate}?")
     return in_parallel(keys, remove, "removed", tell_removed, names=keys)
 
 

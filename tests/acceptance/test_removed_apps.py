@@ -90,7 +90,8 @@ def test_keys_and_settings_return_with_the_data_also_from_a_backup_and_a_purge_d
     run(node, "deploy", source)
     run(node, "apps", "set", "safe", "volumes={data: data}", "env.MODE=live")
     run(node, "db", "query", "CREATE TABLE cards (id int)", "--role", "app_safe")
-    run(node, "storage", "upload", source / "app.py", "--bucket", "safe-files")
+    for _ in range(2):  # the purge must take the old copy too, or the bucket would be listed as removed
+        run(node, "storage", "upload", source / "app.py", "--bucket", "safe-files", "--force")
     before = seen(node, "safe", "/add/kept")
 
     shown = run(node, "apps", "remove", "safe").out
@@ -115,7 +116,7 @@ def test_keys_and_settings_return_with_the_data_also_from_a_backup_and_a_purge_d
     assert not printed(node, "purge", "safe", "--dry-run")["done"] and held(node, "safe")
     assert printed(node, "purge", "safe", "--yes")["done"]
     assert held(node, "safe") is None
-    assert "safe-files" not in run(node, "storage", "buckets").out
+    assert "safe-files" not in run(node, "storage", "buckets", "--json").out
     assert node.run("db", "query", "SELECT * FROM app_safe.cards").status != 0
     deploy_again(node, "safe", source)
     fresh = seen(node, "safe")

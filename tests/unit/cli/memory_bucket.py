@@ -51,7 +51,8 @@ class Bucket:
 
     def get(self, path: str, **query: Any) -> Any:
         if path == "/v1/buckets":
-            return {"buckets": [{"name": "files", "expiry": self.expiry}]}
+            settings = {"expiry": self.expiry, "versioning": "never", "old_copies": {"enabled": True}}
+            return {"buckets": [{"name": "files", **settings}]}
         if path == "/v1/versions/files":
             return {"versions": [{"key": "a", "version": version} for version in ("removal", "2", "1")], "after": ""}
         keys = [key for key in sorted(self.objects) if key.startswith(query["prefix"])][: query.get("limit")]

@@ -47,3 +47,24 @@ def test_status_shows_the_space_that_removed_files_still_take(folder):
         assert node.run("storage", "rm", "big").status == 0
         assert node.run("storage", "purge-old", "big").status == 0
         wait_until("it is pending", lambda: "3.0 MiB of removed files" in node.run("storage", "status").out)
+
+
+@pytest.mark.root
+@pytest.mark.nightly
+@pytest.mark.deadline(600)
+def test_old_copies_stay_while_there_is_room_and_give_way_to_new_files(folder):
+    if not mounts.can_mount(folder / "probe"):
+        pytest.skip("needs root, to mount a small file system")
+    for name, count in (("old", 25), ("new", 40)):
+        (folder / name).mkdir()
+        for number in range(count):
+            (folder / name / str(number)).write_bytes(os.urandom(8 * MIB))
+    with mounts.small_disk(folder / "small", 720 * MIB) as small, cluster(small) as mesh:
+        (node,) = mesh.start(1)
+        assert node.run("storage", "upload", str(folder / "old")).status == 0
+        assert node.run("storage", "rm", "--recursive", "old").status == 0
+        assert "would restore 25 files" in node.run("storage", "restore", "old", "--dry-run").err
+        # An upload can outrun the collector.
+        wait_until("all fits", lambda: node.run("storage", "upload", str(folder / "new")).status == 0, limit_s=240)
+        assert "deleted early for lack of room" in node.run("storage", "buckets").err
+        assert any("not kept for 7 days" in each for each in node.status()["warnings"])

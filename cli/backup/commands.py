@@ -130,7 +130,7 @@ def restore(options: argparse.Namespace) -> int:
     if options.location == "-":
         why = "the archive is verified first, so it is read twice"
         raise UsageError("cannot restore from stdin", why=why, hint="save it to a file")
-    with _context(options) as context:
+    with local_context(options) as context:
         context = replace(context, no_expiry=options.no_expiry, no_apps=options.no_apps)
         context = replace(context, skipped_databases=frozenset(options.skip_database))
         location = location_flags.source(options)
@@ -194,11 +194,13 @@ class _Progress:
 
 
 @contextmanager
-def _context(options: argparse.Namespace) -> Iterator[Context]:
+def local_context(options: argparse.Namespace, command: str = "") -> Iterator[Context]:
+    """Connect to this machine's node. `command` names the caller in errors, unless it is a verb of `backup`."""
     from daemon.backup.archiving.sections import Context
     from daemon.client import Client
 
-    command, hint = f"`freecloud backup {options.verb}`", "run it on a trusted node's machine, for example over SSH"
+    command = command or f"`freecloud backup {options.verb}`"
+    hint = "run it on a trusted node's machine, for example over SSH"
     if name := options.mesh or mesh_of(options):
         raise UsageError(f"{command} does not work with a remote node", why=f"mesh {name} is selected", hint=hint)
     if options.node or (os.environ.get("FREECLOUD_NODE") and not options.home):
@@ -218,7 +220,7 @@ def _creating(options: argparse.Namespace) -> Iterator[Context]:
     """Check a local destination first. Afterwards, tell the mesh of a complete backup, so that `status` knows of it."""
     from daemon.backup.archiving.records import archive_level
 
-    with _context(options) as context:
+    with local_context(options) as context:
         from cli.backup import folders  # it needs Linux
 
         is_recorded = archive_level(context.client) >= MANUAL_LEVEL

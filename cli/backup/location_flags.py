@@ -16,6 +16,8 @@ from daemon.backup.archiving import catalog
 from daemon.backup.archiving.locations import S3, Directory, File, Folder, Location, Write
 from mesh.errors import UsageError
 
+S3_FLAGS = ("endpoint", "region", "allow_http", "access_key_id", "secret_file")
+
 
 def add_flags(parser: argparse.ArgumentParser, *, writing: bool) -> None:
     newest, stream = ("", "stdout") if writing else (" (its newest archive)", "stdin")
@@ -88,7 +90,7 @@ def is_s3(options: argparse.Namespace) -> bool:
     if scheme := re.match(r"(?i)[a-z][a-z0-9+.-]*://|s3:", options.location):
         hint = "use a path, or s3://BUCKET/PREFIX/ with --endpoint URL"
         raise UsageError(f"a backup's location cannot begin with {scheme[0]}", hint=hint)
-    for flag in ("endpoint", "region", "allow_http", "access_key_id", "secret_file"):
+    for flag in S3_FLAGS:
         if getattr(options, flag, None):
             raise UsageError(f"--{flag.replace('_', '-')} needs a location that begins with {S3}")
     return False

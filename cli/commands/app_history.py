@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.backup import location_flags, passphrase
 from cli.options import about, client_of, verb
-from daemon.client import segment
+from daemon.client import Client, segment
+from mesh.errors import UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.checkpoints import AppHistory, ClonePlan
@@ -41,6 +45,10 @@ def _add_source_flags(parser: argparse.ArgumentParser, default: str) -> None:
     source = parser.add_mutually_exclusive_group()
     summary = f"number of a checkpoint in `freecloud apps history` (default: {default})"
     source.add_argument("--to", type=int, metavar="CHECKPOINT", help=summary)
+    summary = "a backup's file or s3://BUCKET/KEY, or a folder or s3://BUCKET/PREFIX/ for its newest backup"
+    source.add_argument("--from", dest="location", metavar="BACKUP", help=summary)
+    location_flags.add_s3_flags(parser)
+    passphrase.add_flag(parser)
     parser.add_argument("--dry-run", action="store_true", help="show what would happen; change nothing")
 
 
@@ -81,18 +89,40 @@ def restore_app(options: argparse.Namespace) -> int:
     from cli.compose.rollback import preview_and_restore
 
     flags = {"keep_data": options.keep_data, "keep_secrets": options.keep_secrets}
-    return preview_and_restore(options, client_of(options), _path(options, "restore"), flags, "restore")
+    with _backup(options, with_data=not options.keep_data) as (client, upload):
+        return preview_and_restore(options, client, _path(options, "restore"), flags, "restore", upload)
+
+
+@contextmanager
+def _backup(
+    options: argparse.Namespace, *, clone: str = "", with_data: bool = True
+) -> Iterator[tuple[Client, Callable[[], None]]]:
+    """Yield the client and the upload of the data. With --from, `options` then name the backup's checkpoint."""
+    if options.location is None:
+        for flag in ("passphrase_file", *location_flags.S3_FLAGS):
+            if getattr(options, flag):
+                raise UsageError(f"--{flag.replace('_', '-')} needs --from")
+        yield client_of(options), lambda: None
+        return
+    from cli.backup.one_app import imported
+
+    with imported(options, clone, with_data=with_data) as app:
+        options.app, options.to = app.group, app.checkpoint
+        yield app.client, app.upload
 
 
 def clone_app(options: argparse.Namespace) -> int:
     from cli.compose.progress import follow_project
 
-    client, request = client_of(options), {"name": options.name, "to": options.to, "keep_secrets": options.keep_secret}
-    plan: ClonePlan = client.post(_path(options, "clone/plan"), request)
-    if options.dry_run:
-        return _print_clone(options, plan)
-    request["keep_secrets"] = [*options.keep_secret, *_ask_for_secrets(options, plan)]
-    return follow_project(options, client, request, _path(options, "clone"))
+    with _backup(options, clone=options.name) as (client, upload):
+        request = {"name": options.name, "to": options.to, "keep_secrets": options.keep_secret}
+        request["from_backup"] = options.location is not None
+        plan: ClonePlan = client.post(_path(options, "clone/plan"), request)
+        if options.dry_run:
+            return _print_clone(options, plan)
+        request["keep_secrets"] = [*options.keep_secret, *_ask_for_secrets(options, plan)]
+        upload()
+        return follow_project(options, client, request, _path(options, "clone"))
 
 
 def _print_clone(options: argparse.Namespace, plan: ClonePlan) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from cli import output
@@ -25,8 +25,14 @@ def roll_back(options: argparse.Namespace) -> int:
 
 
 def preview_and_restore(
-    options: argparse.Namespace, client: Client, path: str, flags: Mapping[str, bool], noun: str
+    options: argparse.Namespace,
+    client: Client,
+    path: str,
+    flags: Mapping[str, bool],
+    noun: str,
+    upload: Callable[[], None] = lambda: None,
 ) -> int:
+    """Show the plan, ask, and restore. `upload` sends the data of a backup, once the user has agreed."""
     query = {name: int(value) for name, value in flags.items()} | ({} if options.to is None else {"to": options.to})
     plan: ProjectRollback = client.call("GET", path, query=query, timeout=PLAN_S)
     if options.dry_run:
@@ -36,6 +42,7 @@ def preview_and_restore(
             output.note(line)
     if not options.yes:
         _confirm(plan, noun)
+    upload()
     return follow_project(options, client, {"to": plan["checkpoint"]["number"], **flags}, path, f"to undo this {noun}")
 
 
@@ -45,8 +52,9 @@ def _print_plan(options: argparse.Namespace, plan: ProjectRollback) -> int:
         return 0
     for line in _steps(plan):
         output.line(line)
-    output.line("")
-    print_checkpoints(plan["checkpoints"])
+    if plan["checkpoints"]:
+        output.line("")
+        print_checkpoints(plan["checkpoints"])
     return 0
 
 

@@ -42,14 +42,21 @@ _RELEASE = {
 }
 
 
-async def restore_release(context: BackupContext, fields: dict[str, Any]) -> list[str]:
+def read_release(fields: dict[str, Any]) -> Release:
+    """Check the header of a `release` entry, and return the release without holders."""
     saved, kept = fields["app"], fields["release"]
     check(saved, schema(tuple(_APP), **_APP, is_stopped="boolean"))
     check(kept, schema(tuple(_RELEASE), **_RELEASE, completed="integer"))
     for each in saved["cron_slots"]:
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
-    name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
-    manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
+    source, encoded = (kept["bundle"], kept["bundle_bytes"]), base64.b64decode(kept["manifest"], validate=True)
+    return Release(saved["name"], kept["number"], *source, encoded, kept["manifest_text"], kept["created_ms"], ())
+
+
+async def restore_release(context: BackupContext, fields: dict[str, Any]) -> list[str]:
+    saved, kept, release = fields["app"], fields["release"], read_release(fields)
+    name, number = release.app, release.number
+    manifest, state = decode_manifest(release.manifest), ReleaseState(saved["state"])
     is_stopped = bool(saved.get("is_stopped"))
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
     warnings = _missing_labels(context.core.ledger.state, manifest) if number == app.current else []
@@ -62,9 +69,7 @@ async def restore_release(context: BackupContext, fields: dict[str, Any]) -> lis
         return warnings
     if number == app.current:
         warnings += await _open_resources(context, manifest)
-    source = kept["bundle"], kept["bundle_bytes"]
-    holders = await _copy_source(context, kept["bundle"])
-    release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
+    release = replace(release, holders=await _copy_source(context, release.bundle))
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
     completed = min(kept.get("completed") or 0, REPLICAS_MAX)
     entry = for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped, completed))

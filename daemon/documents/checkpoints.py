@@ -24,3 +24,11 @@ class ClonePlan(TypedDict):
     apps: dict[str, str]  # The name of each app's copy
     secrets: list[str]  # Secrets that were not generated; the clone stays stopped until each is confirmed
     notes: list[str]  # What the copy lacks or does not run, one sentence each
+
+
+class AppImport(TypedDict):
+    """An app of a backup, which the mesh holds as a checkpoint until it is restored or cloned."""
+
+    upload: str  # Id of the upload
+    checkpoint: int  # The number for `to`; 0 if the upload was deleted
+    awaited: list[str]  # The parts that are still to be uploaded

@@ -70,6 +70,14 @@ def expand_app_secrets(values: Mapping[str, str]) -> dict[str, str]:
     return _values(own) | named
 
 
+def release_variables(app: str, listed: Iterable[str], records: Mapping[str, bytes]) -> Variables:
+    """Return the own secrets of a release that lists these names, from the records in a backup."""
+    variables: Variables = {}
+    for number in (MAIN, *batch_numbers(app, listed)):
+        variables |= _decode(records.get(_record_name(app, number), b"{}").decode())
+    return _live(variables)
+
+
 async def remove_app_secrets(ledger: Ledger, app: str, *, deadline: float) -> None:
     """Delete the secrets of an app that was removed, so that a later app of that name does not get them.
 

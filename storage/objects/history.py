@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 
 import trio
 
@@ -21,6 +22,7 @@ from storage.index.index_entries import (
     Cause,
     ChangeBucket,
     Content,
+    Fields,
     PutObject,
     RestoreObjects,
     StoredObject,
@@ -132,6 +134,31 @@ def _is_same(one: StoredObject | None, other: StoredObject | None) -> bool:
     return has_same_content and (one.content_type, one.fields) == (other.content_type, other.fields)
 
 
+async def put_copy(
+    files: Files,
+    target: BucketFacts,
+    name: str,
+    metadata: tuple[str, str, Fields],
+    size_bytes: int,
+    stream: AsyncIterable[bytes],
+) -> None:
+    """Store an object with the ETag, content type and headers of its original."""
+    original_etag, content_type, fields = metadata
+
+    def entry(etag: str, content: Content) -> PutObject:
+        return PutObject(target.name, target.bucket_id, name, *metadata, content, (), ())
+
+    async def write(key: BucketKey) -> Written:
+        checked = within_quota(stream, target, None, size_bytes)
+        return await files.write_chunks(target, checked, key.cipher(), size_bytes)
+
+    if "-" in original_etag:  # the ETag of a multipart upload cannot be computed again
+        await files.store(target, write, entry, change_s=CHANGE_S)
+    else:
+        upload = Upload(content_type, fields, size_bytes=size_bytes)
+        await files.put(target.name, name, stream, upload, change_s=CHANGE_S)
+
+
 class BucketHistory:
     """The restores of versioned and unversioned buckets. They raise MissingError if the bucket does not exist."""
 
@@ -240,24 +267,9 @@ class BucketHistory:
                 yield step
 
     async def _copy(self, bucket: str, stored: StoredObject, target: BucketFacts) -> None:
-        files, size_bytes = self._files, stored.content.size_bytes
-
-        def entry(etag: str, content: Content) -> PutObject:
-            metadata = stored.key, stored.etag, stored.content_type, stored.fields
-            return PutObject(target.name, target.bucket_id, *metadata, content, (), ())
-
-        async def store(stream: AsyncIterable[bytes]) -> None:
-            async def write(key: BucketKey) -> Written:
-                checked = within_quota(stream, target, None, size_bytes)
-                return await files.write_chunks(target, checked, key.cipher(), size_bytes)
-
-            if "-" in stored.etag:  # the ETag of a multipart upload cannot be computed again
-                await files.store(target, write, entry, change_s=CHANGE_S)
-            else:
-                upload = Upload(stored.content_type, stored.fields, size_bytes=size_bytes)
-                await files.put(target.name, stored.key, stream, upload, change_s=CHANGE_S)
-
-        await stream_object(files, bucket, stored, store)
+        metadata = stored.etag, stored.content_type, stored.fields
+        store = partial(put_copy, self._files, target, stored.key, metadata, stored.content.size_bytes)
+        await stream_object(self._files, bucket, stored, store)
 
     # --- files and folders ------------------------------------------------------------------------------------
 

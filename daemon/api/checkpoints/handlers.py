@@ -56,7 +56,11 @@ async def restore(call: Call) -> Lines[ProjectLine]:
 
 async def _clone_request(call: Call) -> CloneRequest:
     wanted = await json_of(call, CLONE)
-    return CloneRequest(await _group(call), wanted["name"], wanted.get("to"), wanted.get("keep_secrets") or ())
+    from_backup = bool(wanted.get("from_backup"))
+    if from_backup and wanted.get("to") is None:
+        raise UsageError("field 'from_backup' needs the field 'to'")
+    group = call.path("name") if from_backup else await _group(call)
+    return CloneRequest(group, wanted["name"], wanted.get("to"), wanted.get("keep_secrets") or (), from_backup)
 
 
 async def preview_clone(call: Call) -> ClonePlan:

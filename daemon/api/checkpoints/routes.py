@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from functools import partial
 
-from daemon.api.operations import LazyHandler, Operation
-from daemon.documents.checkpoints import AppHistory, ClonePlan
+from daemon.api.operations import ARCHIVE, LazyHandler, Operation
+from daemon.documents.checkpoints import AppHistory, AppImport, ClonePlan
 from daemon.documents.projects import ProjectLine, ProjectRollback
 from daemon.web.answers import LINES
 from daemon.web.validation import schema
 
 PATH = "/v1/apps/{name}"
+IMPORTS = "/v1/backup/apps/{name}"
 
 RESTORE = schema(to="integer", keep_data="boolean", keep_secrets="boolean")
-CLONE = schema(("name",), name="string", to="integer", keep_secrets="string[]")
+CLONE = schema(("name",), name="string", to="integer", keep_secrets="string[]", from_backup="boolean")
 CONFIRM = schema(("secrets",), secrets="string[]")
 
 _handler = partial(LazyHandler, "daemon.api.checkpoints.handlers")
+_imports = partial(LazyHandler, "daemon.api.checkpoints.imports")
 
 OPERATIONS = (
     Operation("GET", f"{PATH}/checkpoints", "read", "List an app's checkpoints", _handler("list_history"), AppHistory),
@@ -78,5 +80,34 @@ OPERATIONS = (
         _handler("confirm"),
         AppHistory,
         CONFIRM,
+    ),
+    Operation(
+        "POST",
+        IMPORTS,
+        "admin",
+        "Describe an app of a backup over the local socket",
+        _imports("begin"),
+        AppImport,
+        ARCHIVE,
+        adds=True,
+    ),
+    Operation(
+        "PUT",
+        f"{IMPORTS}/{{upload}}",
+        "admin",
+        "Upload a part of an app of a backup over the local socket",
+        _imports("take_part"),
+        AppImport,
+        ARCHIVE,
+        query=schema(part="string", size_bytes="integer"),
+        adds_data=True,
+    ),
+    Operation(
+        "DELETE",
+        f"{IMPORTS}/{{upload}}",
+        "admin",
+        "Delete an upload from a backup over the local socket",
+        _imports("discard"),
+        AppImport,
     ),
 )

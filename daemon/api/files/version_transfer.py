@@ -6,11 +6,8 @@ of the content's MD5. The digest comes last because the sender streams the conte
 
 from __future__ import annotations
 
-import re
 from base64 import b64encode
-from collections.abc import AsyncIterable, AsyncIterator
 from dataclasses import replace
-from typing import Any
 
 import trio
 
@@ -19,16 +16,15 @@ from daemon.api.operations import Call
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.documents.files import ExportedVersion, ExportPage, VersionImported
 from daemon.files.capacity import check_room
-from daemon.web.validation import parse, schema
-from mesh.errors import FreecloudError, UsageError
+from daemon.files.version_stream import VersionReader, invalid_version
+from mesh.errors import FreecloudError
 from storage.chunks.chunks import Plain
 from storage.index.content import INLINE_OBJECT_BYTES_MAX
 from storage.index.index_buckets import BucketFacts
-from storage.index.index_entries import Content, Fields, ImportVersion, StoredObject, Version, Versioning
+from storage.index.index_entries import Content, ImportVersion, StoredObject, Version, Versioning
 from storage.index.index_imports import IMPORTED
 from storage.index.index_rules import is_null_version, version_name
 from storage.objects.bucket_keys import BucketKey
-from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in
 from storage.objects.objects import Written, encrypt_inline
 from storage.objects.service import Files
 
@@ -38,27 +34,6 @@ INLINE_BYTES_MAX = 64 * 1024
 PAGE_BYTES = 1024 * 1024
 PAGE_S = 5.0
 """A page ends early once it has this much content, or has taken this long."""
-
-LINE_BYTES_MAX = 128 * 1024
-DIGEST_BYTES = 16
-MODIFIED_MS_MAX = 253_402_300_799_999  # the end of the year 9999
-CHECKSUM_PREFIX = "x-amz-checksum-"
-CHECKSUMS_BYTES_MAX = 1024
-
-DESCRIPTION = schema(
-    ("key", "number", "modified_ms"),
-    key="string",
-    number="integer",
-    modified_ms="integer",
-    size_bytes="integer",
-    etag="string",
-    content_type="string",
-    headers="object",
-)
-
-_ETAG = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?")
-_NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+")
-_VALUE = re.compile(r"[\x01-\x09\x0b\x0c\x0e-\xff]*")
 
 
 async def export_page(call: Call) -> ExportPage:
@@ -113,53 +88,11 @@ def _document(version: Version, content: bytes | None) -> ExportedVersion:
     }
 
 
-class _Body:
-    """A buffered reader for the request that imports an object version: a JSON line, the content, then its MD5."""
-
-    def __init__(self, pieces: AsyncIterable[bytes]) -> None:
-        self._pieces = aiter(pieces)
-        self._buffer = b""
-
-    async def line(self) -> bytes:
-        while b"\n" not in self._buffer[:LINE_BYTES_MAX]:
-            if len(self._buffer) >= LINE_BYTES_MAX:
-                raise _invalid(f"its first line has more than {LINE_BYTES_MAX} bytes")
-            self._buffer += await self._next()
-        line, _, self._buffer = self._buffer.partition(b"\n")
-        return line
-
-    async def stream(self, size_bytes: int) -> AsyncIterator[bytes]:
-        while size_bytes:
-            piece = self._buffer or await self._next()
-            piece, self._buffer = piece[:size_bytes], piece[size_bytes:]
-            size_bytes -= len(piece)
-            yield piece
-
-    async def read(self, size_bytes: int) -> bytes:
-        return b"".join([piece async for piece in self.stream(size_bytes)])
-
-    async def skip_rest(self) -> int:
-        """Read to the end, and return the number of bytes that were left."""
-        left = len(self._buffer)
-        async for piece in self._pieces:
-            left += len(piece)
-        return left
-
-    async def _next(self) -> bytes:
-        async for piece in self._pieces:
-            if piece:
-                return piece
-        raise _invalid("the request's body ended early")
-
-
 async def import_version(call: Call) -> VersionImported:
     """Add one version to a bucket, unless the bucket has it already."""
-    name, files, body = call.path("bucket"), call.services.files, _Body(call.request.stream())
-    wanted = parse(await body.line(), DESCRIPTION)
+    name, files, body = call.path("bucket"), call.services.files, VersionReader(call.request.stream())
+    wanted, metadata = await body.description()
     key, number, size_bytes = wanted["key"], wanted["number"], wanted.get("size_bytes")
-    if not 0 < wanted["modified_ms"] <= MODIFIED_MS_MAX or (size_bytes or 0) < 0:
-        raise _invalid("its time or size is out of range")
-    metadata = ("", "", ()) if size_bytes is None else _metadata(wanted)
     await files.refresh(name)
     bucket = files.bucket(name)
     with files.index(name) as index:
@@ -173,10 +106,7 @@ async def import_version(call: Call) -> VersionImported:
 
     async def write(seal: BucketKey) -> Written:
         written = await _write(files, bucket, seal, body, wanted["size_bytes"])
-        digest = (await body.read(DIGEST_BYTES)).hex()
-        if written.etag != digest or ("-" not in wanted["etag"] and wanted["etag"] != digest):
-            why = f"its MD5 is {written.etag}, but the request has the MD5 {digest} and the ETag {wanted['etag']}"
-            raise UsageError("checksum mismatch: the version was not imported", why=why, code="digest")
+        await body.check_digest(wanted, written.etag)
         await _finish(call, body)
         return written
 
@@ -189,37 +119,13 @@ async def import_version(call: Call) -> VersionImported:
     return {"imported": done.detail == IMPORTED}
 
 
-async def _write(files: Files, bucket: BucketFacts, seal: BucketKey, body: _Body, size_bytes: int) -> Written:
+async def _write(files: Files, bucket: BucketFacts, seal: BucketKey, body: VersionReader, size_bytes: int) -> Written:
     if 0 < size_bytes <= INLINE_OBJECT_BYTES_MAX and await files.has_inline_room(bucket.name):
         return encrypt_inline(await body.read(size_bytes), seal.cipher())
     return await files.write_chunks(bucket, body.stream(size_bytes), seal.cipher(), size_bytes)
 
 
-async def _finish(call: Call, body: _Body) -> None:
+async def _finish(call: Call, body: VersionReader) -> None:
     if left := await body.skip_rest():
-        raise _invalid(f"the request's body has {left} bytes too many")
+        raise invalid_version(f"the request's body has {left} bytes too many")
     await call.auth.check_still(call.principal)
-
-
-def _metadata(wanted: dict[str, Any]) -> tuple[str, str, Fields]:
-    """Return the ETag, content type and stored headers, after the checks that an upload's headers pass."""
-    etag, headers = wanted.get("etag") or "", wanted.get("headers") or {}
-    if not _ETAG.fullmatch(etag):
-        raise _invalid(f"{etag[:100]!r} is not an ETag")
-    for name in headers:
-        is_known = name in STANDARD_FIELDS or name.startswith((USER_PREFIX, CHECKSUM_PREFIX))
-        if not is_known or not _NAME.fullmatch(name):
-            raise _invalid(f"the header {name[:100]!r} cannot be stored with an object")
-    everything = {**headers, "content-type": wanted.get("content_type") or ""}
-    for name, value in everything.items():
-        if not isinstance(value, str) or not _VALUE.fullmatch(value):
-            raise _invalid(f"the header {name[:100]} has an invalid value")
-    content_type, _ = metadata_in(everything)
-    checksums = [name + value for name, value in headers.items() if name.startswith(CHECKSUM_PREFIX)]
-    if sum(map(len, checksums)) > CHECKSUMS_BYTES_MAX:
-        raise _invalid(f"its checksum headers have more than {CHECKSUMS_BYTES_MAX} bytes")
-    return etag, content_type, tuple(sorted(headers.items()))
-
-
-def _invalid(why: str) -> UsageError:
-    return UsageError("cannot import this version", why=why)

@@ -32,7 +32,6 @@ KEPT_BY_REASONS: Mapping[tuple[Reason, ...], int] = {
     ("removal",): 5,
     ("daily",): 7,
     ("manual",): 10,
-    ("copy",): 1,
 }
 """Each kind is counted apart, so that a busy day of deploys displaces no daily checkpoint."""
 
@@ -84,6 +83,9 @@ class SavedDatabase:
     lsn: str = ""  # the end of the WAL at the time of the checkpoint
     at_ms: int = 0  # that time, by the server's clock
     source: str = ""  # in a copy, the name that the database had
+    owner: str | None = None  # only from a backup: its app or "", with which it is created if it is missing
+    locale: str = ""
+    extensions: Sequence[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +94,7 @@ class SavedTables:
 
     point: str  # in the engine's history
     source: str = ""  # in a copy, the app that had them
+    records: str = ""  # from a backup, the id of the object that takes the place of the point
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +103,7 @@ class SavedBucket:
 
     position: Mapping[str, Any]  # the fields of a `BucketPosition`
     source: str = ""  # in a copy, the bucket that has them
+    files: str = ""  # from a backup, the id of the object that takes the place of the position
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,11 +124,27 @@ class Checkpoint:
     state: str = ""  # the id of the object with the releases and secrets
     has_data: bool = True  # false if it holds only releases and secrets, so that a restore leaves all data alone
     gaps: Sequence[str] = field(default_factory=list)  # why it is incomplete, one sentence each
+    backup: str = ""  # of a copy from a backup, the archive's id
+    backup_ms: int = 0  # and its time; the copy's age counts from `created_ms`
+    awaited: Sequence[str] = field(default_factory=list)  # the parts of the backup that are not uploaded yet
+    original: str = ""  # the group in the backup, while the copy waits under the name of a clone
+
+    @property
+    def moment_ms(self) -> int:
+        """The time of the state that it holds."""
+        return self.backup_ms or self.created_ms
+
+    @property
+    def uploads(self) -> set[str]:
+        """The ids of its archives of volumes."""
+        return {upload for each in self.volumes.values() for upload in each.uploads.values()} - {""}
 
     @property
     def objects(self) -> set[str]:
         """The ids of its objects in the file store."""
-        return {self.state, *(each.dump for each in self.databases.values())} - {""}
+        ids = {self.state, *(each.dump for each in self.databases.values())}
+        ids |= {each.records for each in self.tables.values()} | {each.files for each in self.buckets.values()}
+        return ids - {""}
 
 
 def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> list[Checkpoint]:
@@ -134,6 +154,8 @@ def appended(history: Sequence[Checkpoint], new: Checkpoint, keep: int = 0) -> l
     """
     history = without_draft(history)
     number = _next_number(history)
+    if new.reason == "copy":  # it may be only for a preview, which must displace nothing
+        return [*(each for each in history if each.reason != "copy"), replace(new, number=number, first=number)]
     changes = _latest_changes(history)
     first = changes[-1].first if changes and _is_retry(changes[-1], history, new, keep) else number
     if new.reason == "daily":  # an incomplete one is tried again every hour
@@ -213,7 +235,8 @@ def _with_fewer_dumps(history: list[Checkpoint], keep: int) -> list[Checkpoint]:
     """
     changes = _latest_changes(history)
     undo = [later.number for each, later in pairwise(changes) if (each.reason, later.reason) == CHANGES]
-    newest = [each.number for each in history if each.databases][-DUMPS_KEPT:]
+    newest = [each.number for each in history if each.databases and each.reason != "copy"][-DUMPS_KEPT:]
+    newest += [each.number for each in history if each.reason == "copy"]
     needed = {*newest, history[-1].first, default_of(history), keep, *undo[-1:]}
     return [each if each.number in needed else without_dumps(each) for each in history]
 
@@ -242,7 +265,7 @@ def without_apps(history: Sequence[Checkpoint], apps: Collection[str]) -> list[C
 def unexpired(
     history: Sequence[Checkpoint], now_ms: int, *, lasting: Collection[Reason], with_data: Collection[str]
 ) -> list[Checkpoint]:
-    """Drop the checkpoints that are older than a week.
+    """Drop the checkpoints that are older than a week, and a copy that no restore has used within a day.
 
     Args:
         lasting: The reasons whose checkpoints are only displaced by newer ones.
@@ -253,7 +276,9 @@ def unexpired(
     return [
         each
         for each in history
-        if now_ms - each.created_ms < WEEK_MS or each.reason in lasting or each.number in needed
+        if now_ms - each.created_ms < (DAY_MS if each.reason == "copy" else WEEK_MS)
+        or each.reason in lasting
+        or each.number in needed
     ]
 
 

@@ -35,7 +35,10 @@ def group_name(manifest: Manifest) -> str:
 
 def all_groups(state: LedgerState) -> dict[str, dict[str, Manifest]]:
     """Return the manifests of each group's apps. A server that belongs to a group also has one of its own."""
-    manifests = current_manifests(state)
+    return groups_among(current_manifests(state))
+
+
+def groups_among(manifests: Mapping[str, Manifest]) -> dict[str, dict[str, Manifest]]:
     groups: dict[str, dict[str, Manifest]] = {}
     users: dict[str, set[str]] = {}
     for name, manifest in manifests.items():
@@ -51,7 +54,10 @@ def all_groups(state: LedgerState) -> dict[str, dict[str, Manifest]]:
 
 def outermost_groups(state: LedgerState) -> dict[str, dict[str, Manifest]]:
     """Return the groups that no other group contains."""
-    groups = all_groups(state)
+    return outermost(all_groups(state))
+
+
+def outermost(groups: Mapping[str, dict[str, Manifest]]) -> dict[str, dict[str, Manifest]]:
     inner = {
         group_name(each) for name, members in groups.items() for each in members.values() if group_name(each) != name
     }

@@ -121,15 +121,19 @@ def check_target(context: Context, *, resuming: bool) -> None:
 def restore(entries: Iterator[Entry], context: Context) -> None:
     for entry in follow_ups.with_warnings(images.restore(entries, context), context):
         if entry.kind == "bundle":
-            context.progress(f"restoring app {entry.header['app']}")
-            stored = context.client.send_file("POST", "/v1/bundles", entry.body)
-            if stored["bundle"] != entry.header["bundle"]:
-                raise DamagedError(f"a source of {entry.header['app']} in the backup does not match its hash")
+            restore_bundle(entry, context)
         elif entry.kind in KINDS:
             restore_record(context, entry.kind, entry.header)
         else:
             raise unknown_entry(entry)
     _wait_for_apps(context)
+
+
+def restore_bundle(entry: Entry, context: Context) -> None:
+    context.progress(f"restoring app {entry.header['app']}")
+    stored = context.client.send_file("POST", "/v1/bundles", entry.body)
+    if stored["bundle"] != entry.header["bundle"]:
+        raise DamagedError(f"a source of {entry.header['app']} in the backup does not match its hash")
 
 
 def _wait_for_apps(context: Context) -> None:

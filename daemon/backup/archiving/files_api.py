@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
 from daemon.client import Client, segment
 from mesh.errors import FreecloudError, Kind, OutcomeUnknown, UnavailableError, rebuild
@@ -21,6 +22,11 @@ PAUSES_S = (0.5, 2.0, 5.0)
 
 def versions_path(bucket: str) -> str:
     return f"/v1/backup/files/{segment(bucket)}"
+
+
+def version_line(header: Mapping[str, Any]) -> bytes:
+    """Return the line that precedes a version's content on its way to the node."""
+    return json.dumps({name: value for name, value in header.items() if name != "bucket"}).encode() + b"\n"
 
 
 def is_transient(error: FreecloudError) -> bool:

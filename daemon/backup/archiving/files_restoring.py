@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 import time
 from collections import Counter, deque
 from collections.abc import Iterator
@@ -18,6 +17,7 @@ from daemon.backup.archiving.files_api import (
     OBJECT,
     list_buckets,
     naming,
+    version_line,
     versions_path,
     with_retries,
 )
@@ -106,7 +106,7 @@ class _Restorer:
 
     def add_version(self, entry: Entry) -> None:
         header = entry.header
-        line = json.dumps({name: value for name, value in header.items() if name != "bucket"}).encode() + b"\n"
+        line = version_line(header)
         body_bytes = header["size_bytes"] + DIGEST_BYTES if entry.kind == OBJECT else 0
         if body_bytes > SMALL_BYTES_MAX + DIGEST_BYTES:
             try:

@@ -29,6 +29,11 @@ async def apply_plan(services: AppComponents, plan: Plan, report: ProjectReport)
     for name, value in plan.shared_secrets.items():
         replace_value = partial(_replaced_by, value.encode())
         await change_secret(services.ledger, services.keys, name, replace_value, deadline=change_deadline(services))
+    if plan.target.backup and plan.document["databases"]:
+        from daemon.deploys.checkpoints.databases import prepare_database
+
+        for name in plan.document["databases"]:
+            await prepare_database(services, name, plan.target.databases[name], report.say)
     created = {app: each.manifest for app, each in plan.returns.items() if actions[app] == "create"}
     for app in reversed(removal_order(created)):
         await _create(services, plan, app, report)

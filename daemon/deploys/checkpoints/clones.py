@@ -18,7 +18,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.system_objects import CONTENT_TYPE
 from daemon.deploys.checkpoints.confirmations import digest_of, write_unconfirmed
 from daemon.deploys.checkpoints.data_plans import bucket_users
-from daemon.deploys.checkpoints.history import change_history, lock_of, objects_of, read_checkpoints, store_checkpoint
+from daemon.deploys.checkpoints.history import lock_of, objects_of, read_checkpoints, store_checkpoint
 from daemon.deploys.checkpoints.pending import RestoreRequest, read_pending
 from daemon.deploys.checkpoints.restores import Restore
 from daemon.deploys.checkpoints.saving import describe_group, pinning, take_checkpoint
@@ -56,6 +56,7 @@ class CloneRequest:
     name: str  # of the clone
     to: int | None = None  # the checkpoint to copy; by default, a new one
     kept_secrets: Sequence[str] = ()  # those that the owner has confirmed
+    from_backup: bool = False  # `to` is a copy from a backup, which waits under the clone's name
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +71,15 @@ async def plan_clone(services: AppComponents, request: CloneRequest) -> ClonePla
     """Check a clone, and describe it. Nothing changes."""
     await services.ledger.read_barrier(deadline=change_deadline(services))
     GATE.require(LEVEL)
+    if request.from_backup and _unfinished(services, request):  # its copy has the clone's names already
+        return {"name": request.group, "apps": {}, "secrets": [], "notes": ["an earlier attempt would be finished"]}
     if request.to is None:
         source = await describe_group(services, request.group)
         state, members = services.ledger.state, all_groups(services.ledger.state).get(request.group, {})
         source = replace(source, databases=dict.fromkeys(project_databases(state, members), SavedDatabase("", {})))
         saved = present_state(services, request.group, source)
     else:
-        source, saved = await _read_source(services, request.group, request.to)
+        source, saved = await _read_source(services, request, request.to)
     clone = _derive(services, request, source, saved)
     if _unfinished(services, request) is None:
         await _check_names_free(services, clone.names)
@@ -109,8 +112,10 @@ def _unfinished(services: AppComponents, request: CloneRequest) -> RestoreReques
     return pending.request if pending is not None and pending.request.original == request.group else None
 
 
-async def _read_source(services: AppComponents, group: str, number: int) -> tuple[Checkpoint, GroupState]:
-    source = choose(group, read_checkpoints(services, group), number)
+async def _read_source(services: AppComponents, request: CloneRequest, number: int) -> tuple[Checkpoint, GroupState]:
+    group, original = (request.name, request.group) if request.from_backup else (request.group, "")
+    history = [each for each in read_checkpoints(services, group) if each.original == original]
+    source = choose(group, history, number)
     saved = await read_state(services, group, source)
     if saved is None or not source.has_data:
         why = "it holds no data" if saved else "it lacks the releases and secrets"
@@ -127,15 +132,16 @@ async def _prepare(services: AppComponents, request: CloneRequest, report: Proje
         if taken.checkpoint is None:
             raise FailedError(f"cannot clone {group}", why="; ".join(taken.warnings.values()) or "it has never run")
         number = taken.checkpoint.number
-    source, saved = await _read_source(services, group, number)
+    source, saved = await _read_source(services, request, number)
+    if source.awaited:
+        raise FailedError(f"cannot clone {group}", why="the upload of its backup has not ended")
     clone = _derive(services, request, source, saved)
     report.notes += clone.document["notes"]
-    report.warn(request.name, *(f"checkpoint {number} of {group} is incomplete: {gap}" for gap in source.gaps))
+    if not source.backup:  # the restore names the gaps of a backup
+        report.warn(request.name, *(f"checkpoint {number} of {group} is incomplete: {gap}" for gap in source.gaps))
     copy = await _copy_of(services, group, source, clone)
     await write_unconfirmed(services, request.name, clone.unconfirmed)
     stored = await store_checkpoint(services, request.name, copy)
-    if source.reason == "copy":
-        await change_history(services, group, lambda history: [each for each in history if each.number != number])
     return RestoreRequest(request.name, stored.number, original=group)
 
 
@@ -161,7 +167,7 @@ def _derive(services: AppComponents, request: CloneRequest, source: Checkpoint, 
         if _is_worker(manifest):
             notes.append(f"the worker {name} stays stopped; `freecloud apps start {name}` starts it")
     for bucket, new in names.buckets.items():
-        if users := bucket_users(services, bucket, manifests):
+        if not source.backup and (users := bucket_users(services, bucket, manifests)):
             notes.append(f"the bucket {new} starts empty, because {bucket} is also used by {', '.join(users)}")
     after = {
         names.apps[app]: _renamed(before, names) for app, before in saved.project.after.items() if app in manifests
@@ -172,7 +178,9 @@ def _derive(services: AppComponents, request: CloneRequest, source: Checkpoint, 
         "secrets": sorted({key for keys in unconfirmed.values() for key in keys}),
         "notes": notes,
     }
-    return _Clone(names, GroupState(apps, {}, ProjectRecord(after, saved.project.without)), unconfirmed, document)
+    shared = {key: value for key, value in saved.shared_secrets.items() if key not in services.ledger.state.secrets}
+    state = GroupState(apps, shared if source.backup else {}, ProjectRecord(after, saved.project.without))
+    return _Clone(names, state, unconfirmed, document)
 
 
 def _renamed(apps: Sequence[str], names: Names) -> list[str]:
@@ -187,10 +195,11 @@ def _is_worker(manifest: Manifest) -> bool:
 def _database_owners(state: LedgerState, source: Checkpoint, manifests: Mapping[str, Manifest]) -> dict[str, str]:
     """Map each saved PostgreSQL database to the app that uses it as its own."""
     owners = {}
-    for name in source.databases:
+    for name, saved in source.databases.items():
         known = state.postgres.databases.get(name)
         users = sorted((bool(each.main_app), app) for app, each in manifests.items() if each.engine == name)
         owner = known.app if known is not None and known.app else name
+        owner = saved.owner or owner
         if users:
             owners[name] = users[0][1]
         elif owner in manifests and manifests[owner].has_database and not manifests[owner].engine:
@@ -238,16 +247,23 @@ async def _copy_of(services: AppComponents, group: str, source: Checkpoint, clon
     for app, name in names.apps.items():
         entry, copy = source.apps[app], clone.state.apps[name]
         is_running, after = not _is_worker(copy.manifest), _renamed(entry.after, names)
+        if source.backup and source.gaps:  # it must not start on empty data
+            is_running = False
         entry = replace(entry, release=1, created_ms=copy.release.created_ms, is_running=is_running, after=after)
         apps[name] = pinning(entry, copy.release)
     for name, owner in names.databases.items():
         saved = source.databases[name]
-        dump = saved.dump and await _copy_object(services, group, saved.dump, names.group)
-        databases[names.apps[owner]] = replace(saved, dump=dump, source=saved.source or name)
+        if source.backup:
+            saved = replace(saved, owner=names.apps[owner])
+        elif saved.dump:
+            saved = replace(saved, dump=await _copy_object(services, group, saved.dump, names.group))
+        databases[names.apps[owner]] = replace(saved, source=saved.source or name)
     volumes = {app: each for app, each in source.volumes.items() if app in names.apps}
     tables = {app: each for app, each in source.tables.items() if app in names.apps}
     buckets = {name: each for name, each in source.buckets.items() if name in names.buckets}
-    buckets = {name: each for name, each in buckets.items() if not bucket_users(services, name, names.apps)}
+    buckets = {
+        name: each for name, each in buckets.items() if each.files or not bucket_users(services, name, names.apps)
+    }
     return Checkpoint(
         "copy",
         wall_ms(),
@@ -258,6 +274,9 @@ async def _copy_of(services: AppComponents, group: str, source: Checkpoint, clon
         tables={names.apps[app]: replace(each, source=each.source or app) for app, each in tables.items()},
         buckets={names.buckets[name]: replace(each, source=each.source or name) for name, each in buckets.items()},
         state=await write_state(services, names.group, clone.state),
+        gaps=source.gaps if source.backup else [],
+        backup=source.backup,
+        backup_ms=source.backup_ms,
     )
 
 

@@ -14,13 +14,14 @@ from daemon.apps.volumes.mounts import borrowers_of
 from daemon.apps.volumes.requests import plan_restore, record_of, snapshot_of
 from daemon.apps.volumes.warnings import current_view, show_age
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.removed.records import keyed_buckets
 from daemon.documents.projects import ProjectRollback
 from daemon.files.s3 import USER_KEY
 from daemon.files.s3.keys import KeyStore
 from daemon.files.s3.management import DEFAULT_BUCKET, has_bucket
-from mesh.errors import MissingError
+from mesh.errors import ConflictError, MissingError
 from scheduler.manifest.manifest import Manifest
 from scheduler.shared_databases import BUILT_IN, database_name, databases_in_use
 from storage.objects.history import BucketHistory, BucketPosition
@@ -82,6 +83,9 @@ def add_databases(
         subject, saved = f"the PostgreSQL database {name}", target.databases.get(name)
         exists = name in state.postgres.databases
         is_created = name in members and name not in state.apps and members[name].wants_postgres
+        if not exists and saved is not None and saved.owner is not None:
+            _check_can_own(state, plan, saved.owner)
+            is_created = True
         if not exists and not is_created:
             plan["warnings"].append(f"{subject} has been dropped, and does not come back")
         elif exists and (others := outside_users(state, name, members)):
@@ -93,7 +97,15 @@ def add_databases(
         else:
             plan["databases"].append(name)
             if exists:
-                plan["losses"].append(_loss(subject, target.created_ms, now_ms))
+                plan["losses"].append(_loss(subject, target.moment_ms, now_ms))
+
+
+def _check_can_own(state: LedgerState, plan: ProjectRollback, app: str) -> None:
+    """Refuse a backup's database for an app that has none here, because a restore does not change its engine."""
+    if app in state.apps:
+        why = f"{app} has a PostgreSQL database in the backup, and none in this mesh"
+        hint = f"run `freecloud db move {app} --to postgres` or remove the app first, or use `freecloud apps clone`"
+        raise ConflictError(f"cannot restore {plan['name']}", why=why, hint=hint)
 
 
 async def _check_archive(services: AppComponents, plan: ProjectRollback, target: Checkpoint) -> None:
@@ -108,7 +120,7 @@ def _add_volumes(
     services: AppComponents, plan: ProjectRollback, app: str, target: Checkpoint, members: Collection[str]
 ) -> None:
     view, saved = current_view(services), target.volumes.get(app, SavedVolumes("", 0))
-    record, names, since_ms = view.volumes.get(app), list[str](), target.created_ms
+    record, names, since_ms = view.volumes.get(app), list[str](), target.moment_ms
     if others := sorted(borrowers_of(view, app).keys() - members):
         plan["warnings"].append(_shared(f"the volume of {app}", others))
         return
@@ -154,12 +166,17 @@ async def _add_tables(
         plan["warnings"].append(_shared(subject, others))
     elif (saved := target.tables.get(app)) is None:
         plan["warnings"].append(f"the checkpoint lacks {subject}, which keeps its present data")
-    elif not await services.sql_history.has_point(saved.point):
+    elif not saved.records and not await services.sql_history.has_point(saved.point):
         raise _gone(plan, f"the history of {subject} does not reach back to it")
     elif app in members:
         plan["tables"].append(app)
-        if saved.source in ("", app):
-            plan["losses"].append(_loss(subject, target.created_ms, wall_ms()))
+        is_new = app not in state.apps and not await _count_tables(services, app)
+        if saved.source in ("", app) and not is_new:
+            plan["losses"].append(_loss(subject, target.moment_ms, wall_ms()))
+
+
+async def _count_tables(services: AppComponents, app: str) -> int:
+    return await services.app_databases.count_tables(app, deadline=change_deadline(services))
 
 
 async def _add_bucket(
@@ -172,6 +189,11 @@ async def _add_bucket(
     if (saved := target.buckets.get(name)) is None:
         plan["warnings"].append(f"the checkpoint lacks {subject}, which keeps its present files")
         return
+    if saved.files:
+        plan["buckets"].append(name)
+        if exists:
+            plan["losses"].append(_loss(subject, target.moment_ms, wall_ms()))
+        return
     source = saved.source or name
     if not await has_bucket(services.files, source):
         plan["warnings"].append(f"the bucket {source} has been removed, and its files do not come back")
@@ -182,7 +204,7 @@ async def _add_bucket(
         plan["warnings"].append(f"{text}; see `freecloud storage buckets` for the limit on its old copies")
     plan["buckets"].append(name)
     if exists and (saved.source or rewind.replaced or rewind.removed):
-        plan["losses"].append(_loss(subject, target.created_ms, wall_ms()))
+        plan["losses"].append(_loss(subject, target.moment_ms, wall_ms()))
 
 
 def position_of(saved: SavedBucket) -> BucketPosition:

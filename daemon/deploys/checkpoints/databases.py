@@ -23,12 +23,15 @@ from daemon.deploys.checkpoints.data import Say
 from daemon.deploys.checkpoints.history import objects_of
 from daemon.deploys.components import AppComponents
 from daemon.postgres.archive_store import unpacked
+from daemon.postgres.configuring import provide_postgis
+from daemon.postgres.databases import create_database, enable_extensions
 from daemon.postgres.dump_settings import read_settings
 from daemon.postgres.dump_tools import Give, run_dump
 from daemon.postgres.dumps import dump_database, load_database
 from daemon.postgres.restore import EPOCH, NOW, UNLOGGED, Restore, check_idle, open_source, prepare_replay, replayed
 from daemon.postgres.sessions import local_session
 from mesh.errors import DeadlineError, FreecloudError, MissingError, UsageError
+from scheduler.postgres.extensions import POSTGIS
 from scheduler.volumes.tools.workers import background
 from storage.objects.incoming import Upload
 
@@ -148,6 +151,16 @@ async def _store(
     return object_id
 
 
+async def prepare_database(services: AppComponents, name: str, saved: SavedDatabase, say: Say) -> None:
+    """Create a backup's database if the mesh lacks it, and install what its dump needs."""
+    node, state = services.postgres.node, services.ledger.state.postgres
+    async with _Progress(say).shown(f"preparing the PostgreSQL database {name}"):
+        if name not in state.databases:
+            await create_database(node, services.instances, name, locale=saved.locale)
+        if POSTGIS in saved.extensions:
+            await provide_postgis(node)
+
+
 async def restore_database(
     services: AppComponents, group: str, name: str, saved: SavedDatabase, say: Say
 ) -> tuple[str, ...]:
@@ -166,7 +179,9 @@ async def restore_database(
         aclosing(unpacked(objects, path, size_bytes, f"the dump of {name}")) as pieces,
     ):
         node, source = services.postgres.node, saved.source or name
-        return (await load_database(node, name, take, source=source, settings=saved.settings, rewind=True)).warnings
+        loaded = await load_database(node, name, take, source=source, settings=saved.settings, rewind=True)
+    await enable_extensions(node, name, saved.extensions)
+    return (*(f"not restored: {text}" for text in loaded.omissions), *loaded.closed_tables, *loaded.warnings)
 
 
 class _Progress:

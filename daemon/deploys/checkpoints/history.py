@@ -43,7 +43,7 @@ def group_of(services: AppComponents, name: str) -> str:
     if name in all_groups(state) or CHECKPOINTS_PREFIX + name in state.secrets:
         return name
     for group, history in services.checkpoints.all().items():
-        if any(name in each.apps for each in history):
+        if any(name in each.apps and not each.original for each in history):
             return group
     hint = "see `freecloud apps list` and `freecloud apps removed`, or restore it from a backup with --from"
     raise MissingError(f"no app or project {name[:60]!r} found", hint=hint)
@@ -67,9 +67,15 @@ async def change_history(
     try:
         for object_id in named_objects(before) - named_objects(after):
             await objects_of(services, group).delete(object_id)
+        for upload in _uploads(before) - _uploads(after):
+            await services.volumes.delete_upload(upload)
     except FreecloudError as error:
         logger.info("the leader will delete the unused objects of the checkpoints of %s: %s", group, error)
     return after
+
+
+def _uploads(history: Collection[Checkpoint]) -> set[str]:
+    return {upload for each in history for upload in each.uploads}
 
 
 def named_objects(history: Collection[Checkpoint]) -> set[str]:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field, replace
 
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, choose, default_of, latest_of
 from daemon.apps.projects.members import current_manifests, members_of
 from daemon.apps.projects.ownership import all_groups, group_name
@@ -60,6 +61,8 @@ async def plan_restore(services: AppComponents, request: RestoreRequest) -> Plan
     members, history = all_groups(state).get(group, {}), read_checkpoints(services, group)
     default = default_of(history) if request.is_rollback else latest_of(history)
     target = choose(group, history, default if request.to is None else request.to)
+    if target.original:
+        raise MissingError(f"checkpoint {target.number} of {group} not found")
     document: ProjectRollback = {
         "name": group,
         "checkpoint": checkpoint_document(state, target),
@@ -71,7 +74,7 @@ async def plan_restore(services: AppComponents, request: RestoreRequest) -> Plan
         "buckets": [],
         "secrets": [],
         "losses": [],
-        "warnings": [],
+        "warnings": list(target.gaps) if target.backup else [],
     }
     plan = Plan(target, await read_state(services, group, target), document)
     saved = {} if plan.state is None else plan.state.apps
@@ -115,11 +118,16 @@ async def _add_creation(services: AppComponents, plan: Plan, app: str, history: 
     document, saved = plan.document, plan.state.apps[app]
     restored = restored_data(services.ledger.state, document, saved.manifest)
     created = await plan_creation(services, document["name"], saved, plan.target, history, restored)
-    await check_rollback(services, created.planned.release)
+    await _check_images(services, plan, created.planned.release)
     plan.returns[app], plan.secrets[app], plan.domains[app] = created.planned, created.secrets, created.domains
     document["warnings"] += [f"{app}: {text}" for text in created.warnings]
     number = created.planned.release.number
     document["services"].append({"app": app, "action": "create", "release": number, "to": number, "changes": []})
+
+
+async def _check_images(services: AppComponents, plan: Plan, release: Release) -> None:
+    if not plan.target.awaited:  # the images of a backup are uploaded after the preview
+        await check_rollback(services, release)
 
 
 async def _add_return(services: AppComponents, plan: Plan, request: RestoreRequest, app: str) -> None:
@@ -132,7 +140,7 @@ async def _add_return(services: AppComponents, plan: Plan, request: RestoreReque
     planned = Return(release, before, [])
     if current != release.number:
         planned = plan_return_to(services, release, restored_data(state, document, decode_manifest(release.manifest)))
-        await check_rollback(services, release)
+        await _check_images(services, plan, release)
     plan.returns[app] = planned
     document["warnings"] += [f"{app}: {text}" for text in kept_warnings(planned)]
     _add_secrets(services, plan, request, planned, entry, saved)
@@ -177,7 +185,9 @@ def _add_secrets(
     if kept := _differing(wanted, earlier):
         text = f"these secrets differ from the checkpoint's, and keep their present values: {', '.join(kept)}"
         command = f"freecloud apps restore {request.group} --to {plan.target.number}"
-        document["warnings"].append(f"{app}: {text}; `{command}` restores them")
+        document["warnings"].append(
+            f"{app}: {text}" if plan.target.backup else f"{app}: {text}; `{command}` restores them"
+        )
     if pending := store.pending(app):
         document["losses"].append(f"{app} loses the pending values of {', '.join(pending)}")
 
@@ -210,6 +220,10 @@ def _add_shared_secrets(
             document["warnings"].append(f"{text}, because it is also used by {', '.join(others)}")
         elif is_password:
             document["warnings"].append(f"{text}, because it is the password of an app's visitors")
+        elif (
+            name in state.secrets and plan.target.backup and not any(name in each.secrets for each in members.values())
+        ):
+            document["warnings"].append(f"{text}, because no undo would bring that back")
         elif name in state.secrets and request.keep_secrets:
             document["warnings"].append(text)
         else:

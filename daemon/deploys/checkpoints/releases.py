@@ -102,6 +102,9 @@ async def plan_creation(
             f"cannot restore {name}", why=why, hint=f"run `freecloud secrets set {manifest.guard.password}`"
         )
     warnings = [*kept_warnings(planned), *(f"the domain {each} has another use now" for each in taken)]
+    if last is None and target.backup and planned.kept:
+        command = f"freecloud apps unset {name} {' '.join(planned.kept)}"
+        warnings = [f"it is new to this mesh, and so comes back private; `{command}` opens it as its app.yaml says"]
     if missing := [each for each in saved.domains if each not in domains and target.reason == "copy"]:
         warnings.append(f"it had the domains {', '.join(missing)}; `freecloud domains add` gives them back")
     return Creation(planned, secrets, [each for each in domains if each not in taken], warnings)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import aclosing
 from dataclasses import replace
 from typing import Literal
 
@@ -14,13 +15,16 @@ from daemon.apps.volumes.requests import plan_import, plan_restore, record_of, s
 from daemon.apps.volumes.warnings import current_view
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.system_objects import SystemObjects
 from daemon.deploys.checkpoints.data_plans import position_of
+from daemon.deploys.checkpoints.history import objects_of
 from daemon.deploys.components import AppComponents
 from daemon.deploys.projects.reports import ProjectReport
 from daemon.deploys.steps.volume_progress import Progress
 from daemon.documents.projects import ProjectRollback, RestoredVolumes
 from daemon.documents.volumes import VolumeProgress
 from daemon.files.s3.management import ensure_bucket
+from mesh.errors import MissingError
 from storage.objects.history import BucketHistory
 
 OPERATION_S = 6 * 3600.0
@@ -37,15 +41,17 @@ async def restore_data(
         warnings = await restore_database(services, group, name, target.databases[name], report.say)
         report.warn(group, *(f"the database {name}: {text}" for text in warnings))
     for app in plan["tables"]:
-        await _restore_tables(services, app, target.tables[app], report)
+        await _restore_tables(services, group, app, target.tables[app], report)
     for volumes in plan["volumes"]:
         await _restore_volumes(services, volumes, target.volumes[volumes["app"]], report)
     for name in plan["buckets"]:
         await report.say(f"restoring the files of the bucket {name}")
-        await _restore_bucket(services, name, target.buckets[name], report)
+        await _restore_bucket(services, group, name, target.buckets[name], report)
 
 
-async def _restore_tables(services: AppComponents, app: str, saved: SavedTables, report: ProjectReport) -> None:
+async def _restore_tables(
+    services: AppComponents, group: str, app: str, saved: SavedTables, report: ProjectReport
+) -> None:
     service = report.service_of(app)
 
     async def relay(text: str) -> None:
@@ -55,7 +61,21 @@ async def _restore_tables(services: AppComponents, app: str, saved: SavedTables,
             await report.say(text, service)
 
     await relay("restoring the tables in the built-in engine")
-    await services.sql_history.restore_app(saved.point, saved.source or app, into=app, report=relay)
+    if not saved.records:
+        await services.sql_history.restore_app(saved.point, saved.source or app, into=app, report=relay)
+        return
+    from daemon.postgres.archive_store import unpacked
+
+    objects, subject = objects_of(services, group), f"the tables of {app}"
+    size_bytes = await _size_of(objects, saved.records, subject)
+    async with aclosing(unpacked(objects, saved.records, size_bytes, subject)) as pieces:
+        await services.sql_history.operations.load_app(pieces, saved.source or app, app, relay)
+
+
+async def _size_of(objects: SystemObjects, object_id: str, subject: str) -> int:
+    if (size_bytes := await objects.size(object_id)) is None:
+        raise MissingError(f"cannot restore {subject}", why="the upload from the backup is no longer stored")
+    return size_bytes
 
 
 async def wait_for_volumes(services: AppComponents, apps: Collection[str]) -> None:
@@ -113,9 +133,19 @@ async def _follow(services: AppComponents, begin: BeginOperation, report: Projec
     await Progress(services, begin.app, action, operation.names, operation.target).follow(begin).produce(relay)
 
 
-async def _restore_bucket(services: AppComponents, name: str, saved: SavedBucket, report: ProjectReport) -> None:
+async def _restore_bucket(
+    services: AppComponents, group: str, name: str, saved: SavedBucket, report: ProjectReport
+) -> None:
     history = BucketHistory(services.files)
-    if saved.source:
+    if saved.files:
+        from daemon.deploys.checkpoints.imported_files import replace_files
+
+        objects = objects_of(services, group)
+        size_bytes = await _size_of(objects, saved.files, f"the bucket {name}")
+        await ensure_bucket(services.files, name, change_deadline(services))
+        async with aclosing(objects.chunks(saved.files, size_bytes)) as pieces:
+            await replace_files(services.files, name, pieces, report.say)
+    elif saved.source:
         await ensure_bucket(services.files, name, change_deadline(services))
         await history.copy(saved.source, position_of(saved), name, report.say)
     else:

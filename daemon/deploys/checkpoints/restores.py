@@ -114,6 +114,7 @@ class Restore:
         self._is_last = is_last
         self._undo = 0  # the number of the checkpoint from before the first attempt
         self._replaces_data = not request.keep_data
+        self._is_from_backup = False
 
     async def run(self) -> ProjectLine:
         services, group = self._services, self._group
@@ -140,6 +141,8 @@ class Restore:
             return "the clone is stopped; repeat the command, or delete it with `apps remove` and `apps purge`"
         again = self._command(request.to or 0, keeps_data=request.keep_data)
         undo = f", or undo with `{self._command(self._undo, keeps_data=False)}`" if self._undo else ""
+        if self._is_from_backup:
+            return f"{request.group} is stopped; repeat the command{undo}"
         return f"{'the project' if request.is_rollback else request.group} is stopped; finish with `{again}`{undo}"
 
     def _command(self, number: int, *, keeps_data: bool) -> str:
@@ -153,6 +156,9 @@ class Restore:
         if earlier is not None:
             await wait_for_volumes(services, all_groups(services.ledger.state).get(group, {}))
         plan = await plan_restore(services, request)
+        if plan.target.awaited:
+            raise FailedError(f"cannot restore {group}", why="the upload of its backup has not ended")
+        self._is_from_backup = bool(plan.target.backup)
         if await self._dump_databases(plan):
             plan = await plan_restore(services, request)
         self._replaces_data = plan.replaces_data

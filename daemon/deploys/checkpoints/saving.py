@@ -117,6 +117,10 @@ def start_order(services: AppComponents, group: str, members: Mapping[str, Manif
         after = read_record(services, group).after
     except DamagedError:  # the next deploy warns about it
         after = {}
+    return order_of(after, members)
+
+
+def order_of(after: Mapping[str, Collection[str]], members: Mapping[str, Manifest]) -> Mapping[str, Collection[str]]:
     direct = {app: {*after.get(app, ()), each.main_app} & members.keys() for app, each in members.items()}
     return predecessors({app: sorted(names) for app, names in direct.items()})
 

@@ -45,6 +45,7 @@ class GroupState:
     apps: Mapping[str, AppState]
     shared_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)  # of the mesh, which the apps list
     project: ProjectRecord = field(default_factory=ProjectRecord)
+    unconfirmed: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # of a clone that is in a backup
 
 
 def present_state(services: AppComponents, group: str, checkpoint: Checkpoint) -> GroupState:
@@ -108,6 +109,6 @@ def decode(encoded: bytes) -> GroupState:
             release = Release(**app["release"] | {"manifest": manifest, "holders": ()})
             variables = {key: Variable(*value) for key, value in app["secrets"].items()}
             apps[name] = AppState(**app | {"release": release, "secrets": variables})
-        return GroupState(apps, stored["shared_secrets"], ProjectRecord(**stored["project"]))
+        return GroupState(apps, stored["shared_secrets"], ProjectRecord(**stored["project"]), stored["unconfirmed"])
     except (zlib.error, ValueError, TypeError, KeyError) as error:
         raise DamagedError("cannot read the releases and secrets of a checkpoint", why=type(error).__name__) from error

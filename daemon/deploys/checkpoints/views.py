@@ -34,7 +34,7 @@ def checkpoint_document(state: LedgerState, checkpoint: Checkpoint) -> ProjectCh
     data += [f"the bucket {name}" for name in checkpoint.buckets]
     return {
         "number": checkpoint.number,
-        "created_at": when(checkpoint.created_ms),
+        "created_at": when(checkpoint.moment_ms),
         "before": checkpoint.reason,
         "title": TITLES[checkpoint.reason],
         "releases": {app: each.release for app, each in checkpoint.apps.items()},

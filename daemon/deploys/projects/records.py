@@ -29,6 +29,10 @@ def read_record(services: AppComponents, project: str) -> ProjectRecord:
     """Return a project's record, which is empty if it has none. Raises DamagedError."""
     if (stored := read_secret(services.ledger, services.keys, RECORD_PREFIX + project)) is None:
         return ProjectRecord()
+    return decode_record(project, stored)
+
+
+def decode_record(project: str, stored: bytes) -> ProjectRecord:
     try:
         fields = json.loads(zlib.decompress(stored))
         return ProjectRecord(fields["after"], fields["without"], fields.get("stopped", ()))

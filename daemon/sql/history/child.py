@@ -1,7 +1,7 @@
 """The child process in which a node saves a point of the SQL history, or restores from one.
 
-    daemon   {"job": "save" | "table" | "app", "home": PATH, ...}
-    child    {"get": NAME}, which the daemon answers with {"chunk": BASE64}
+    daemon   {"job": "save" | "table" | "app" | "stream", "home": PATH, ...}
+    child    {"get": NAME}, which the daemon answers with {"chunk": BASE64}; for a stream, with its next piece
              {"put": NAME}, followed by the chunk's bytes
              {"progress": TEXT} | {"warning": TEXT}
              {"result": {...}} | {"error": {...}}
@@ -94,7 +94,14 @@ def _restore_app(home: Path, job: dict[str, Any]) -> dict[str, Any]:
     return restore_app(home, opened(reader, records), job["app"], job["into"], _Messages())
 
 
-JOBS = {"save": _save, "table": _restore_table, "app": _restore_app}
+def _load_app(home: Path, job: dict[str, Any]) -> dict[str, Any]:
+    from daemon.sql.dump.record_stream import read_records
+    from daemon.sql.history.app_restore import restore_app
+
+    return restore_app(home, read_records(iter(lambda: _get(""), b"")), job["app"], job["into"], _Messages())
+
+
+JOBS = {"save": _save, "table": _restore_table, "app": _restore_app, "stream": _load_app}
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ from hashlib import blake2b
 
 import zstandard
 
+from daemon.sql.dump.record_stream import lines_of
 from mesh.errors import DamagedError
 
 ROWS_BYTES = 128 * 1024
@@ -63,13 +64,7 @@ class ChunkReader:
         self._get = get
 
     def lines(self, root: str) -> Iterator[bytes]:
-        start: list[bytes] = []
-        for chunk in self._leaves(root):
-            *whole, rest = chunk.split(b"\n")
-            for line in whole:
-                yield b"".join((*start, line, b"\n"))
-                start.clear()
-            start.append(rest)
+        return lines_of(self._leaves(root))
 
     def add_names(self, root: str, names: set[str]) -> None:
         """Add the names of a stream's chunks, without reading its leaves or the parts that `names` has already."""

@@ -7,6 +7,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import trio
@@ -37,6 +38,7 @@ ATTEMPTS = 3
 LOST = "db.snapshot-lost"
 
 Report = Callable[[str], Awaitable[None]]
+Get = Callable[[str], Awaitable[bytes]]
 
 
 class History:
@@ -111,10 +113,13 @@ class History:
         return point
 
     async def restore_app(self, point_id: str, app: str, into: str, report: Report) -> None:
-        async def tell(message: Message) -> None:
-            await report(message["progress"] if "progress" in message else f"warning: {message['warning']}")
+        job = {"job": "app", "root": (await self.find(point_id)).root, "app": app, "into": into}
+        await self._restore(job, partial(_relay, report))
 
-        await self._restore({"job": "app", "root": (await self.find(point_id)).root, "app": app, "into": into}, tell)
+    async def load_app(self, pieces: AsyncIterator[bytes], app: str, into: str, report: Report) -> None:
+        """Do what `restore_app` does, with records in the format of `daemon.sql.dump.record_stream`."""
+        job = {"job": "stream", "app": app, "into": into}
+        await self._restore(job, partial(_relay, report), lambda name: anext(pieces, b""))
 
     async def restore_table(
         self, points: Sequence[Point], wanted: Message, tell: Callable[[Message], Awaitable[None]]
@@ -124,7 +129,9 @@ class History:
         listed = [(point.id, point.root) for point in points if roots[point.root] == point.id]
         return await self._restore({"job": "table", "points": listed, "wanted": wanted}, tell)
 
-    async def _restore(self, job: Message, tell: Callable[[Message], Awaitable[None]]) -> Message:
+    async def _restore(
+        self, job: Message, tell: Callable[[Message], Awaitable[None]], get: Get | None = None
+    ) -> Message:
         with trio.move_on_after(START_S) as waiting:
             await self._restores.acquire()
         if waiting.cancelled_caught:
@@ -132,12 +139,15 @@ class History:
         try:
             async with spawn(PROGRAM, PROCESS) as child:
                 await child.send(job | {"home": str(self.core.home.root.absolute())})
-                return await self.serve(child, tell)
+                return await self.serve(child, tell, get)
         finally:
             self._restores.release()
 
-    async def serve(self, child: Child, tell: Callable[[Message], Awaitable[None]] | None = None) -> Message:
+    async def serve(
+        self, child: Child, tell: Callable[[Message], Awaitable[None]] | None = None, get: Get | None = None
+    ) -> Message:
         """Fetch and store chunks for a child, and return its result once all are stored."""
+        get = get or self.store.get
         turns = trio.Semaphore(PUTS_MAX)
         failures: list[FreecloudError] = []
         result: Message = {}
@@ -155,7 +165,7 @@ class History:
             try:
                 while "result" not in (message := await _receive(child, STALL_S)):
                     if "get" in message:
-                        await child.send({"chunk": base64.b64encode(await self.store.get(message["get"])).decode()})
+                        await child.send({"chunk": base64.b64encode(await get(message["get"])).decode()})
                     elif "put" in message:
                         content = await child.receive_bytes((await _receive(child, STALL_S))["bytes"])
                         await turns.acquire()
@@ -169,6 +179,10 @@ class History:
         if failures:
             raise failures[0]
         return result
+
+
+async def _relay(report: Report, message: Message) -> None:
+    await report(message["progress"] if "progress" in message else f"warning: {message['warning']}")
 
 
 async def _receive(child: Child, timeout_s: float) -> Message:

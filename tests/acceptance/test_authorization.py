@@ -168,6 +168,7 @@ def test_an_operation_is_for_those_whose_token_has_its_scope(number: int, node: 
                     "/v1/backup/state",
                     "/v1/backup/bundles",
                     "/v1/backup/blobs",
+                    "/v1/backup/apps",
                     "/v1/backup/restore",
                     "/v1/backup/manual",
                 )

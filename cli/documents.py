@@ -404,6 +404,8 @@ PRINTED: dict[str, Any] = {
     "apps restore --dry-run": projects.ProjectRollback,
     "apps clone": projects.ProjectLine,
     "apps clone --dry-run": checkpoints.ClonePlan,
+    "apps rename": projects.ProjectLine,
+    "apps rename --dry-run": checkpoints.ClonePlan,
     "apps cp": copies.FilesCopied,
     "apps exec": apps.ExecLine,
     "catalog list": catalog.Catalog,

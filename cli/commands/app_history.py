@@ -1,4 +1,4 @@
-"""`freecloud apps history`, `checkpoint`, `restore` and `clone`."""
+"""`freecloud apps history`, `checkpoint`, `restore`, `clone` and `rename`."""
 
 from __future__ import annotations
 
@@ -33,6 +33,10 @@ def add_verbs(place: Any) -> None:
     _add_source_flags(clone, "the present state")
     summary = "let the copy keep the original's value of this secret (repeatable)"
     clone.add_argument("--keep-secret", action="append", default=[], metavar="NAME", help=summary)
+    summary = "give an app another name; it keeps its data, domains and tokens"
+    rename = _named(place, "rename", summary, rename_app, "freecloud apps rename web shop")
+    rename.add_argument("name", help="new name")
+    rename.add_argument("--dry-run", action="store_true", help="show what would happen; change nothing")
 
 
 def _named(place: Any, name: str, summary: str, run: Any, example: str) -> argparse.ArgumentParser:
@@ -125,12 +129,21 @@ def clone_app(options: argparse.Namespace) -> int:
         return follow_project(options, client, request, _path(options, "clone"))
 
 
-def _print_clone(options: argparse.Namespace, plan: ClonePlan) -> int:
+def rename_app(options: argparse.Namespace) -> int:
+    from cli.compose.progress import follow_project
+
+    client, request = client_of(options), {"name": options.name}
+    if options.dry_run:
+        return _print_clone(options, client.post(_path(options, "rename/plan"), request), "renamed")
+    return follow_project(options, client, request, _path(options, "rename"))
+
+
+def _print_clone(options: argparse.Namespace, plan: ClonePlan, action: str = "copied") -> int:
     if options.json:
         output.result(plan)
         return 0
     for app, name in plan["apps"].items():
-        output.line(f"{app} would be copied to {name}")
+        output.line(f"{app} would be {action} to {name}")
     for note in plan["notes"]:
         output.line(f"  {note}")
     if plan["secrets"]:

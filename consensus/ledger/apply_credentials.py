@@ -16,6 +16,7 @@ from consensus.ledger.ledger_entries import (
     RemoveSecret,
     Result,
     RevokeApiToken,
+    TransferAccess,
 )
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
 from consensus.ledger.makers import descendants, is_revoked
@@ -110,6 +111,16 @@ def withdraw_app(facts: Facts, name: str) -> None:
             facts.tokens[token.token_id] = replace(token, scopes=others)
         else:
             del facts.tokens[token.token_id]
+
+
+def transfer_access(facts: Facts, entry: TransferAccess, context: Context) -> Result:
+    if entry.successor not in facts.apps:
+        return missing(f"no app {entry.successor}")
+    old, new = APP_SCOPE + entry.app, APP_SCOPE + entry.successor
+    for token in [each for each in facts.tokens.values() if old in each.scopes]:
+        scopes = dict.fromkeys(new if each == old else each for each in token.scopes)
+        facts.tokens[token.token_id] = replace(token, scopes=tuple(scopes))
+    return done()
 
 
 def end_unlisted_links(facts: Facts, entry: EndUnlistedLinks, context: Context) -> Result:

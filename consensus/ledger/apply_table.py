@@ -40,6 +40,7 @@ from consensus.ledger.ledger_entries import (
     ScaleApp,
     SetApp,
     SetMainNode,
+    TransferAccess,
     Unassign,
     VoidInvite,
 )
@@ -81,6 +82,7 @@ APPLY: dict[type, Apply] = {
     PutRelease: apply_apps.put_release,
     SetApp: apply_apps.set_app,
     AmendRelease: apply_apps.amend_release,
+    TransferAccess: apply_credentials.transfer_access,
     ScaleApp: apply_apps.scale_app,
     RemoveApp: apply_apps.remove_app,
     Assign: apply_apps.assign,

@@ -249,6 +249,15 @@ class SetApp:
     app: App
 
 
+@LEDGER.message("ledger.transfer-access", level=31)
+@dataclass(frozen=True, slots=True)
+class TransferAccess:
+    """Gives the domains of an app, and its place in tokens and sessions, to the app that has its new name."""
+
+    app: str
+    successor: str
+
+
 @LEDGER.message("ledger.amend-release")
 @dataclass(frozen=True, slots=True)
 class AmendRelease:
@@ -420,6 +429,7 @@ Entry = (
     | PutRelease
     | SetApp
     | AmendRelease
+    | TransferAccess
     | ScaleApp
     | RemoveApp
     | Assign

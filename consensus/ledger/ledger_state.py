@@ -48,6 +48,7 @@ from consensus.ledger.ledger_entries import (
     RemoveApp,
     RemoveMember,
     Result,
+    TransferAccess,
     encode_result,
 )
 from consensus.ledger.ledger_facts import (
@@ -320,6 +321,8 @@ class LedgerState:
             self.moves.remove_app(entry.name)
             self.postgres.remove_app(entry.name)
             self.ports.prune()
+        elif isinstance(entry, TransferAccess) and is_done(result):
+            self.domains.transfer(entry.app, entry.successor, context.index)
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)
             self.standalone.forget(entry.node_id)

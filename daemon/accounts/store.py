@@ -110,5 +110,19 @@ async def withdraw_app(core: NodeCore, app: str) -> list[str]:
     return removed
 
 
+async def rename_app(core: NodeCore, app: str, new: str) -> None:
+    """Give an app's users its new name in place of the old one."""
+
+    def renamed(account: Account | None) -> Change:
+        if account is None:
+            raise MissingError("the user was removed")
+        scopes = (APP_SCOPE + new if each == APP_SCOPE + app else each for each in account.scopes)
+        return Change(replace(account, scope=" ".join(dict.fromkeys(scopes))))
+
+    for name in [name for name in names(core) if (account := read(core, name)) and APP_SCOPE + app in account.scopes]:
+        with suppress(MissingError):
+            await change(core, name, renamed)
+
+
 def no_such_user(name: str) -> MissingError:
     return MissingError(f"user {name[:40]!r} not found", hint="see `freecloud users list`")

@@ -77,6 +77,12 @@ class DeployService:
 
         return self._jobs.start(caller, await accept_clone(self._services, request))
 
+    async def rename(self, caller: Caller, group: str, name: str) -> DeployJob[ProjectLine]:
+        """Give an app or a project another name."""
+        from daemon.deploys.checkpoints.renames import accept_rename
+
+        return self._jobs.start(caller, await accept_rename(self._services, group, name))
+
     async def take_checkpoint(self, caller: Caller, group: str) -> DeployJob[ProjectLine]:
         """Save the present state of an app or a project."""
         from daemon.deploys.checkpoints.triggers import accept_checkpoint

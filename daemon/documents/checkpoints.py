@@ -18,7 +18,7 @@ class AppHistory(TypedDict):
 
 
 class ClonePlan(TypedDict):
-    """A preview of a clone."""
+    """A preview of a clone or a rename."""
 
     name: str  # Name of the original app or project
     apps: dict[str, str]  # The name of each app's copy

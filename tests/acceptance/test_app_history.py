@@ -7,8 +7,9 @@ import json
 import pytest
 
 from bench.meshes import scratch
-from tests.e2e.cluster import cluster
+from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.ledger_app import LedgerApp, succeeded
+from tests.e2e.namespaces import clock_from
 from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.restic import require_restic
 from tests.tools.schema_check import misfits_printed
@@ -165,4 +166,58 @@ def test_a_clone_is_private_waits_for_its_secrets_and_cannot_reach_the_original(
     succeeded(node.run("apps", "remove", copy.name))
     copy.run("apps", "purge", copy.name, "--yes")
     assert app.entries() == ["a"]
-    assert "that name is in use" in node.run("apps", "clone", app.name, app.name).err
+    assert "another app or project has it" in node.run("apps", "clone", app.name, app.name).err
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_renamed_app_keeps_its_data_its_domains_and_its_tokens(node, tmp_path, engine):
+    app, renamed = LedgerApp(node, f"old-{engine}", engine), LedgerApp(node, f"new-{engine}", engine)
+    renamed.bucket, domains = app.bucket, [f"listed-{engine}.example.com", f"added-{engine}.example.com"]
+    app.run("secrets", "set", "KEY=kept", "--app", app.name)
+    app.deploy(tmp_path / "old", "1", f"public: true\ndomains: [{domains[0]}]\nprocesses: {{worker: sleep 999}}")
+    app.run("domains", "add", domains[1], "--app", app.name)
+    token = node.client.post("/v1/tokens", {"name": engine, "app": app.name, "life_ms": 3_600_000})
+    app.add("a")
+
+    assert "belongs to" in node.run("apps", "rename", f"{app.name}-worker", "other").err
+    assert not misfits_printed("apps rename", app.run("apps", "rename", app.name, renamed.name, "--json").out)
+    assert (renamed.entries(), renamed.shell("echo $KEY"), is_public(renamed)) == (["a"], "kept\n", True)
+    apps = {each["name"]: each["healthy"] for each in node.client.get("/v1/apps")["apps"]}
+    assert apps[f"{renamed.name}-worker"] and not {app.name, f"{app.name}-worker"} & apps.keys()
+    owners = {each["name"]: each["app"] for each in node.client.get("/v1/domains")["domains"]}
+    assert [owners[each] for each in domains] == [renamed.name] * 2
+    (kept,) = (each for each in node.client.get("/v1/tokens")["tokens"] if each["id"] == token["id"])
+    assert renamed.name in str(kept)
+
+    app.run("apps", "purge", app.name, "--yes")
+    renamed.add("b")
+    assert renamed.entries() == ["a", "b"]
+
+
+def test_an_app_with_data_gets_a_checkpoint_each_day_and_a_removed_one_without_data_expires(tmp_path):
+    require_restic()
+    (clock := tmp_path / "clock").write_text("+0\n")
+    with cluster(tmp_path / "mesh") as made:
+        made.environment |= clock_from(clock)
+        app = LedgerApp(node := made.start(1)[0], "shop")
+        app.deploy(tmp_path / "shop", "1")
+        app.add("a")
+        (other := tmp_path / "idle").mkdir()
+        (other / "app.yaml").write_text("name: idle\nkind: worker\ncommand: sleep 999")
+        app.run("deploy", str(other))
+        app.run("apps", "remove", "idle")
+
+        def pass_to(hours, count):
+            clock.with_suffix(".new").write_text(f"+{hours * 3600}\n")
+            clock.with_suffix(".new").replace(clock)
+            wait_until(f"{count} checkpoints", lambda: len(app.history()) == count, limit_s=180, poll_s=2)
+
+        pass_to(1, 1)
+        app.add("b")
+        pass_to(26, 2)
+        assert [(each["before"], len(each["data"]), each["gaps"]) for each in app.history()] == [("daily", 3, [])] * 2
+        assert "idle" in app.run("apps", "removed").out
+        restore(app, "--to", "1")
+        assert app.entries() == ["a"]
+        pass_to(8 * 24 + 3, 3)  # the undo of the restore has expired, and a third day has begun
+        wait_until("idle has expired", lambda: not node.client.get("/v1/removed-apps")["restorable"], limit_s=90)

@@ -245,6 +245,10 @@ class DomainsState:
             self._domains[change.name] = wanted
         return done()
 
+    def transfer(self, app: str, successor: str, index: int) -> None:
+        for record in [each for each in self._domains.values() if each.app == app]:
+            self._domains[record.name] = replace(record, app=successor, index=index)
+
     def _set_node(self, change: SetNode, context: Context) -> Result:
         if change.settings == NodeSettings():
             self._nodes.pop(change.node_id, None)

@@ -32,7 +32,7 @@ class Reason(Enum):
     MOVE = "move"
     BACKUP = "backup"  # for a backup or an export
     CHANGE = "change"  # soon after a change, ahead of the schedule
-    CHECKPOINT = "checkpoint"  # for a daily or a requested checkpoint of the app
+    CHECKPOINT = "checkpoint"  # for the daily checkpoint of the app
 
 
 @added_members(31, "CONVERT")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.checkpoints.routes import CLONE, CONFIRM, RESTORE
+from daemon.api.checkpoints.routes import CLONE, CONFIRM, RENAME, RESTORE
 from daemon.api.deploy_jobs import JobProgress, caller_of
 from daemon.api.operations import Call
 from daemon.cluster.leader_wait import change_deadline
@@ -12,6 +12,7 @@ from daemon.deploys.checkpoints.confirmations import confirm_secrets
 from daemon.deploys.checkpoints.history import group_of
 from daemon.deploys.checkpoints.pending import RestoreRequest
 from daemon.deploys.checkpoints.plans import plan_restore
+from daemon.deploys.checkpoints.renames import plan_rename
 from daemon.deploys.checkpoints.views import history_document
 from daemon.documents.checkpoints import AppHistory, ClonePlan
 from daemon.documents.projects import ProjectLine, ProjectRollback
@@ -69,6 +70,25 @@ async def preview_clone(call: Call) -> ClonePlan:
 
 async def clone(call: Call) -> Lines[ProjectLine]:
     return JobProgress(call, await call.services.deploys.clone(caller_of(call), await _clone_request(call)))
+
+
+async def _whole_group(call: Call) -> str:
+    if (group := await _group(call)) != call.path("name"):
+        why, hint = f"it belongs to {group}", f"rename {group}, which renames all its apps"
+        raise UsageError(f"cannot rename {call.path('name')} alone", why=why, hint=hint)
+    return group
+
+
+async def preview_rename(call: Call) -> ClonePlan:
+    wanted = await json_of(call, RENAME)
+    return await plan_rename(call.services, await _whole_group(call), wanted["name"])
+
+
+async def rename(call: Call) -> Lines[ProjectLine]:
+    wanted = await json_of(call, RENAME)
+    return JobProgress(
+        call, await call.services.deploys.rename(caller_of(call), await _whole_group(call), wanted["name"])
+    )
 
 
 async def confirm(call: Call) -> AppHistory:

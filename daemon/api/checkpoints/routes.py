@@ -15,6 +15,7 @@ IMPORTS = "/v1/backup/apps/{name}"
 
 RESTORE = schema(to="integer", keep_data="boolean", keep_secrets="boolean")
 CLONE = schema(("name",), name="string", to="integer", keep_secrets="string[]", from_backup="boolean")
+RENAME = schema(("name",), name="string")
 CONFIRM = schema(("secrets",), secrets="string[]")
 
 _handler = partial(LazyHandler, "daemon.api.checkpoints.handlers")
@@ -69,6 +70,26 @@ OPERATIONS = (
         _handler("clone"),
         ProjectLine,
         CLONE,
+        LINES,
+        adds_data=True,
+    ),
+    Operation(
+        "POST",
+        f"{PATH}/rename/plan",
+        "deploy",
+        "Preview the rename of an app",
+        _handler("preview_rename"),
+        ClonePlan,
+        RENAME,
+    ),
+    Operation(
+        "POST",
+        f"{PATH}/rename",
+        "admin",
+        "Rename an app, and stream the progress",
+        _handler("rename"),
+        ProjectLine,
+        RENAME,
         LINES,
         adds_data=True,
     ),

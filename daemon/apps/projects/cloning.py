@@ -1,4 +1,4 @@
-"""Derives the releases of a clone, so that nothing in them leads to the original's data. No I/O."""
+"""Derives the releases of a renamed app, and of a clone, in which nothing leads to the original's data. No I/O."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ from scheduler.manifest.manifest import (
     APP_NAME,
     APP_NAME_MAX,
     DATABASE,
+    DIRECT,
+    ENGINE,
     Manifest,
     Origin,
     bucket_secret,
@@ -40,6 +42,7 @@ class Names:
     apps: Mapping[str, str]
     buckets: Mapping[str, str]
     databases: Mapping[str, str]  # each PostgreSQL database that is copied, with the original app whose copy owns it
+    is_rename: bool = False  # the copy keeps the original's access, and all that it uses outside its group
 
 
 def clone_names(group: str, new: str, manifests: Mapping[str, Manifest], databases: Mapping[str, str]) -> Names:
@@ -54,7 +57,7 @@ def clone_names(group: str, new: str, manifests: Mapping[str, Manifest], databas
     for name in (new, *apps.values()):
         if not re.fullmatch(APP_NAME, name):
             why = f"an app's name has up to {APP_NAME_MAX} lowercase letters, digits and hyphens"
-            raise UsageError(f"invalid name {name[:80]!r} for the clone", why=why)
+            raise UsageError(f"invalid name {name[:80]!r}", why=why)
     if too_long := [name for name in buckets.values() if len(name) > BUCKET_NAME_MAX]:
         raise UsageError(f"the clone's bucket {too_long[0]} would have too long a name", hint="choose a shorter name")
     if len({*apps.values()}) < len(apps) or len({*buckets.values()}) < len(buckets):
@@ -76,7 +79,9 @@ def cloned_releases(releases: Mapping[str, Release], names: Names, now_ms: int) 
 
 def _cloned_release(release: Release, names: Names, now_ms: int) -> Release:
     original = decode_manifest(release.manifest)
-    manifest = _closed(_with_own_data(_renamed(original, names), original, names))
+    manifest = _with_data(_renamed(original, names), original, names)
+    if not names.is_rename:
+        manifest = _isolated(manifest, names)
     flat, stored, values = dict(AppYaml(release.manifest_text).settings), dict(original.stored), settings_of(manifest)
     for key in kept_keys(original, manifest):
         stored.pop(key, None)
@@ -99,47 +104,69 @@ def _cloned_release(release: Release, names: Names, now_ms: int) -> Release:
 
 
 def _renamed(original: Manifest, names: Names) -> Manifest:
-    """Point every reference at the copy of its app, and drop those to apps that are not copied."""
-    apps, own_servers = names.apps, dict(original.servers).values()
-    servers = tuple((key, apps[app]) for key, app in original.servers if app in apps)
-    uses = {host: apps[app] for host, app in original.network.uses if app in apps and host not in own_servers}
+    """Point every reference to an app of the group at its copy. The host names of services stay."""
+
+    def copy_of(app: str) -> str:
+        return names.apps.get(app, app)
+
+    servers = tuple((key, copy_of(app)) for key, app in original.servers)
+    uses = {host: copy_of(app) for host, app in original.network.uses if host not in dict(original.servers).values()}
     uses |= {app: app for _, app in servers}
-    variables = [each for each in original.server_variables if each[1].partition(".")[0] in dict(servers)]
     container, installed = original.container, original.installation
     if container is not None:
-        mounts = tuple(replace(each, app=apps[each.app]) for each in container.mounts if each.app in apps)
-        container = replace(container, mounts=mounts, networks=(), project=container.project and names.group)
+        mounts = tuple(replace(each, app=copy_of(each.app)) for each in container.mounts)
+        container = replace(container, mounts=mounts, project=container.project and names.group)
     return replace(
         original,
-        name=apps[original.name],
-        main_app=apps.get(original.main_app, ""),
-        installation=installed and replace(installed, name=apps.get(installed.name, names.group)),
+        name=copy_of(original.name),
+        main_app=copy_of(original.main_app),
+        installation=installed and replace(installed, name=names.apps.get(installed.name, names.group)),
         container=container,
         servers=servers,
-        server_variables=tuple(variables),
         network=replace(original.network, uses=tuple(sorted(uses.items()))),
         origin=Origin(original.origin.commit, original.origin.is_dirty),
-        shares_data_with=(),
-        folders=(),
-        node="",
     )
 
 
-def _with_own_data(manifest: Manifest, original: Manifest, names: Names) -> Manifest:
+def _with_data(manifest: Manifest, original: Manifest, names: Names) -> Manifest:
+    """Give a copy its database and its bucket. Only a rename keeps a database that is not copied."""
     secrets = [name for name in original.secrets if ":" not in name]
+    if original.bucket:
+        secrets.append(bucket_secret(manifest.name, names.buckets.get(original.bucket, original.bucket)))
     owner = names.databases.get(original.engine, "") if original.engine else original.database_app
     if owner in names.apps:
         secrets.append(DATABASE + names.apps[owner])
-    if original.bucket:
-        secrets.append(bucket_secret(manifest.name, names.buckets[original.bucket]))
+    elif names.is_rename and original.database_app:
+        secrets.append(DATABASE + names.apps.get(original.database_app, original.database_app))
+        secrets += [name for name in original.secrets if name.startswith((ENGINE, DIRECT))]
+        return replace(manifest, secrets=tuple(secrets))
     manifest = replace(manifest, secrets=tuple(secrets))
     if owner == original.name and (original.wants_postgres or owner in names.databases.values()):
         return replace(manifest, wants_postgres=True)
     return replace(manifest, wants_postgres=False, extensions=(), locale="", scratch_databases=0)
 
 
-def _closed(manifest: Manifest) -> Manifest:
-    return without_ports(replace(manifest, public=False, domains=(), cron=()), published(manifest))
+def _isolated(manifest: Manifest, names: Names) -> Manifest:
+    """Drop what leads out of the clone, and what lets outside visitors in."""
+    copies, container = {*names.apps.values()}, manifest.container
+    servers = tuple((key, app) for key, app in manifest.servers if app in copies)
+    variables = tuple(each for each in manifest.server_variables if each[1].partition(".")[0] in dict(servers))
+    if container is not None:
+        container = replace(container, networks=(), mounts=tuple(m for m in container.mounts if m.app in copies))
+    manifest = replace(
+        manifest,
+        container=container,
+        servers=servers,
+        server_variables=variables,
+        network=replace(manifest.network, uses=tuple(each for each in manifest.network.uses if each[1] in copies)),
+        shares_data_with=(),
+        folders=(),
+        node="",
+        public=False,
+        domains=(),
+        cron=(),
+    )
+    return without_ports(manifest, published(manifest))
 
 
 def clone_notes(original: Manifest, names: Names) -> list[str]:

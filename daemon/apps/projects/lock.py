@@ -2,7 +2,7 @@
 
 The lease is an internal secret, which the ledger can compare and set. Its holder rewrites it regularly, and stops
 working if it cannot. Another node takes it over after it has seen no change for longer than that, so no clocks need
-to agree.
+to agree. A node that has restarted takes over its own lease at once.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from daemon.apps.projects import LOCK_PREFIX
 from daemon.base.clock import deadline_in
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, FreecloudError
+from mesh.names import NodeId
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger import Ledger
@@ -29,16 +30,19 @@ WAIT_S = 900.0
 POLL_S = 0.5
 WRITE_S = 10.0
 
+PROCESS = secrets.token_hex(8)
+
 
 class ProjectLock:
     """One client's claim on a project."""
 
-    def __init__(self, ledger: Ledger, sealed: SealedSecrets, project: str) -> None:
+    def __init__(self, ledger: Ledger, sealed: SealedSecrets, project: str, node: NodeId) -> None:
         self._ledger = ledger
         self._sealed = sealed
         self._project = project
         self._name = LOCK_PREFIX + project
-        self._token = secrets.token_hex(16).encode()
+        self._node = node
+        self._token = f"{node} {PROCESS} {secrets.token_hex(16)}".encode()
 
     async def run[T](self, work: Callable[[], Awaitable[T]], on_wait: Callable[[], Awaitable[None]]) -> T:
         """Do the work while holding the lease. `on_wait` is called regularly while another client has it.
@@ -74,7 +78,7 @@ class ProjectLock:
         while (now := trio.current_time()) < give_up_at:
             if (mark := self._mark()) != seen:
                 seen, since = mark, now
-            if mark == NO_SECRET or now - since >= TAKE_OVER_S:
+            if mark == NO_SECRET or now - since >= TAKE_OVER_S or self._is_from_earlier_run():
                 with suppress(ConflictError):  # another client came first
                     await self._write(mark)
                     return now
@@ -115,6 +119,10 @@ class ProjectLock:
     def _mark(self) -> bytes:
         record = self._ledger.state.secrets.get(self._name)
         return NO_SECRET if record is None else record.mark
+
+    def _is_from_earlier_run(self) -> bool:
+        holder = self._sealed.plain(self._name).decode().split()
+        return holder[0] == self._node and holder[1] != PROCESS
 
     def _is_held(self) -> bool:
         return self._name in self._ledger.state.secrets and self._sealed.plain(self._name) == self._token

@@ -57,6 +57,8 @@ class CloneRequest:
     to: int | None = None  # the checkpoint to copy; by default, a new one
     kept_secrets: Sequence[str] = ()  # those that the owner has confirmed
     from_backup: bool = False  # `to` is a copy from a backup, which waits under the clone's name
+    is_rename: bool = False  # the copy replaces the original, which is stopped
+    running: Sequence[str] = ()  # in a rename, the apps that it has stopped
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +100,11 @@ async def accept_clone(services: AppComponents, request: CloneRequest) -> Work[P
             restore = _unfinished(services, request)
             if restore is None and was_begun:  # the leader has finished it meanwhile
                 restore = RestoreRequest(request.name, 0, original=request.group)
-            restore = restore or await _prepare(services, request, report)
+            if restore is None:
+                await plan_clone(services, request)  # another client may have taken a name
+                restore = RestoreRequest(
+                    request.name, await store_copy(services, request, report), original=request.group
+                )
             return await Restore(services, restore, report, was_begun=was_begun).run()
 
         await emit(await lock_of(services, request.name).run(clone, report.on_wait))
@@ -109,7 +115,9 @@ async def accept_clone(services: AppComponents, request: CloneRequest) -> Work[P
 def _unfinished(services: AppComponents, request: CloneRequest) -> RestoreRequest | None:
     """Return the restore of an earlier attempt at the same clone."""
     pending = read_pending(services, request.name)
-    return pending.request if pending is not None and pending.request.original == request.group else None
+    if pending is None or (pending.request.original, pending.request.is_rename) != (request.group, request.is_rename):
+        return None
+    return pending.request
 
 
 async def _read_source(services: AppComponents, request: CloneRequest, number: int) -> tuple[Checkpoint, GroupState]:
@@ -123,10 +131,9 @@ async def _read_source(services: AppComponents, request: CloneRequest, number: i
     return source, replace(saved, apps={app: each for app, each in saved.apps.items() if app in source.apps})
 
 
-async def _prepare(services: AppComponents, request: CloneRequest, report: ProjectReport) -> RestoreRequest:
-    """Store the clone's checkpoint, and return the request that restores it."""
+async def store_copy(services: AppComponents, request: CloneRequest, report: ProjectReport) -> int:
+    """Store the checkpoint from which a restore creates the copy, and return its number."""
     group, number = request.group, request.to
-    await plan_clone(services, request)  # another client may have taken a name
     if number is None:
         taken = await take_checkpoint(services, group, "manual", report.say, only_whole=True)
         if taken.checkpoint is None:
@@ -139,10 +146,10 @@ async def _prepare(services: AppComponents, request: CloneRequest, report: Proje
     report.notes += clone.document["notes"]
     if not source.backup:  # the restore names the gaps of a backup
         report.warn(request.name, *(f"checkpoint {number} of {group} is incomplete: {gap}" for gap in source.gaps))
-    copy = await _copy_of(services, group, source, clone)
+    copy = await _copy_of(services, request, source, clone)
     await write_unconfirmed(services, request.name, clone.unconfirmed)
     stored = await store_checkpoint(services, request.name, copy)
-    return RestoreRequest(request.name, stored.number, original=group)
+    return stored.number
 
 
 def _derive(services: AppComponents, request: CloneRequest, source: Checkpoint, saved: GroupState) -> _Clone:
@@ -151,6 +158,9 @@ def _derive(services: AppComponents, request: CloneRequest, source: Checkpoint, 
         raise MissingError(f"cannot clone {request.group}", why="it has no app that has ever run", hint="add --to")
     owners = _database_owners(services.ledger.state, source, manifests)
     names = clone_names(request.group, request.name, manifests, owners)
+    if request.is_rename:  # only the data that is named after an app is copied
+        bound = {name: app for name, app in owners.items() if not manifests[app].engine}
+        names = replace(names, buckets={}, databases=bound, is_rename=True)
     releases = cloned_releases({app: each.release for app, each in saved.apps.items()}, names, wall_ms())
     apps, unconfirmed, notes = {}, {}, list[str]()
     for app, each in saved.apps.items():
@@ -158,6 +168,8 @@ def _derive(services: AppComponents, request: CloneRequest, source: Checkpoint, 
         addresses = _server_addresses(saved, manifest, names)
         variables = {**each.secrets, **addresses}
         apps[name] = AppState(releases[app], variables, (), each.is_released, each.completed)
+        if request.is_rename:
+            continue
         typed = variables.keys() - {*manifest.generated_secrets, *addresses}
         digests = {key: digest_of(variables[key].value) for key in typed} | dict.fromkeys(
             shared_secrets_of(manifest), ""
@@ -228,25 +240,30 @@ async def _check_names_free(services: AppComponents, names: Names) -> None:
     with_secrets, groups = app_secrets_of(services).apps(), all_groups(state)
     for name in dict.fromkeys((names.group, *names.apps.values())):
         if name in state.apps or name in groups:
-            raise ConflictError(f"cannot clone to {name}", why="that name is in use", hint="choose another name")
+            raise ConflictError(
+                f"cannot use the name {name}", why="another app or project has it", hint="choose another name"
+            )
         has_history = any(each.reason != "copy" for each in read_checkpoints(services, name))
         if inventory.holdings(name) or name in (*inventory.records, *with_secrets) or has_history:
             hint = f"choose another name, or run `freecloud apps purge {name}`"
-            raise ConflictError(f"cannot clone to {name}", why="a removed app of that name has left data", hint=hint)
+            raise ConflictError(
+                f"cannot use the name {name}", why="a removed app of that name has left data", hint=hint
+            )
         if name in state.postgres.databases:
-            raise ConflictError(f"cannot clone to {name}", why="a PostgreSQL database has that name")
+            raise ConflictError(f"cannot use the name {name}", why="a PostgreSQL database has that name")
     for bucket in names.buckets.values():
         if await has_bucket(services.files, bucket):
             why, hint = f"the bucket {bucket} exists", f"choose another name, or run `freecloud storage rb {bucket}`"
-            raise ConflictError(f"cannot clone to {names.group}", why=why, hint=hint)
+            raise ConflictError(f"cannot use the name {names.group}", why=why, hint=hint)
 
 
-async def _copy_of(services: AppComponents, group: str, source: Checkpoint, clone: _Clone) -> Checkpoint:
+async def _copy_of(services: AppComponents, request: CloneRequest, source: Checkpoint, clone: _Clone) -> Checkpoint:
     """Return the clone's checkpoint, whose parts name those of the original."""
-    names, apps, databases = clone.names, {}, {}
+    group, names, apps, databases = request.group, clone.names, {}, {}
     for app, name in names.apps.items():
         entry, copy = source.apps[app], clone.state.apps[name]
-        is_running, after = not _is_worker(copy.manifest), _renamed(entry.after, names)
+        is_running = app in request.running if request.is_rename else not _is_worker(copy.manifest)
+        after = _renamed(entry.after, names)
         if source.backup and source.gaps:  # it must not start on empty data
             is_running = False
         entry = replace(entry, release=1, created_ms=copy.release.created_ms, is_running=is_running, after=after)

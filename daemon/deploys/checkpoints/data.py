@@ -46,6 +46,9 @@ if TYPE_CHECKING:
 
 Say = Callable[[str], Awaitable[None]]
 
+SNAPSHOT_REASONS = {"daily": Reason.CHECKPOINT, "manual": Reason.MANUAL}
+"""A manual snapshot also has the volumes with `snapshots: off`, which a clone and a rename need."""
+
 POSITION_S = 3.0
 """The longest that one position may prolong the pause."""
 
@@ -84,7 +87,7 @@ async def save_data(
     saving = _Saving(services, group, data, say, warnings, is_required)
     async with AsyncExitStack() as stack:
         await saving.prepare(stack, checkpoint.reason)
-        await saving.snapshot(Reason.CHECKPOINT if checkpoint.reason in ("daily", "manual") else Reason.DEPLOY)
+        await saving.snapshot(SNAPSHOT_REASONS.get(checkpoint.reason, Reason.DEPLOY))
         await saving.finish()
     return replace(
         checkpoint,
@@ -133,7 +136,7 @@ class _Saving:
         services, results = self._services, dict[str, int | FreecloudError]()
         records = {app: each for app, each in services.ledger.state.volumes.apps.items() if app in self._data.volumes}
         nodes = {}
-        for app in (app for app in sorted(records) if needs_snapshot(services, app)):
+        for app in (app for app in sorted(records) if reason is Reason.MANUAL or needs_snapshot(services, app)):
             try:
                 require_volume_node(services, records[app])
                 nodes[app] = records[app].node

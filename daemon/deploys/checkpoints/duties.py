@@ -88,10 +88,12 @@ class Duties:
             if (pending := read_pending(services, group)) is None:
                 continue
             if not pending.error:
-                from daemon.deploys.checkpoints.restores import finish_restore
+                from daemon.deploys.checkpoints.resuming import finish_restore
 
                 self._start(group, partial(finish_restore, services, group))
-            elif not any(map(state.runs.is_stopped, all_groups(state).get(group, ()))):  # its owner has gone on
+                continue
+            apps = all_groups(state).get(group, ())
+            if not apps or not all(map(state.runs.is_stopped, apps)):  # its owner has gone on
                 await write_pending(services, group, None)
 
     async def _take_daily(self) -> None:

@@ -112,4 +112,4 @@ def rollback_command(project: str, number: int) -> str:
 
 
 def lock_of(services: AppComponents, group: str) -> ProjectLock:
-    return ProjectLock(services.ledger, SealedSecrets(services.ledger, services.keys), group)
+    return ProjectLock(services.ledger, SealedSecrets(services.ledger, services.keys), group, services.identity.node_id)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, field
 
 from daemon.apps.projects import RESTORE_PREFIX
 from daemon.apps.projects.checkpoints import LEVEL
@@ -25,7 +25,15 @@ class RestoreRequest:
     keep_data: bool = False
     keep_secrets: bool = False  # apart from the variables of a compose file, which belong to the release
     is_rollback: bool = False  # it comes from `projects rollback`
-    original: str = ""  # for a clone, the group that it copies
+    original: str = ""  # for a clone or a rename, the group that it copies
+    is_rename: bool = False
+    running: list[str] = field(default_factory=list)  # the original's apps that a rename has stopped
+
+    @property
+    def noun(self) -> str:
+        if self.is_rename:
+            return "rename"
+        return "clone" if self.original else "restore"
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,9 +73,12 @@ async def write_pending(services: AppComponents, group: str, pending: Pending | 
 def check_not_restoring(services: AppComponents, app: str, action: str) -> None:
     """Refuse to run or change an app whose release and data may be of different times."""
     for group in pending_groups(services):
-        pending = read_pending(services, group)
-        is_member = app == group or app in all_groups(services.ledger.state).get(group, {})
-        if is_member and pending is not None and not (pending.error or pending.is_applied):
-            why = f"a {'clone' if pending.request.original else 'restore'} of {group} is in progress"
+        if (pending := read_pending(services, group)) is None or pending.error:
+            continue
+        request, groups = pending.request, all_groups(services.ledger.state)
+        held = [] if pending.is_applied else [group]
+        held += [request.original] if request.is_rename else []
+        if any(app == each or app in groups.get(each, {}) for each in held):
+            why = f"a {request.noun} of {request.original or group} is in progress"
             hint = "wait until it ends; the mesh finishes it within minutes if its node has died"
             raise ConflictError(f"cannot {action} {app}", why=why, hint=hint, code="app.restoring")

@@ -15,7 +15,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.checkpoints.data_plans import add_data
 from daemon.deploys.checkpoints.history import read_checkpoints
 from daemon.deploys.checkpoints.pending import RestoreRequest
-from daemon.deploys.checkpoints.releases import find_release, plan_creation, plan_return_to
+from daemon.deploys.checkpoints.releases import Creation, find_release, plan_creation, plan_return_to
 from daemon.deploys.checkpoints.states import AppState, GroupState, read_state
 from daemon.deploys.checkpoints.views import checkpoint_document
 from daemon.deploys.components import AppComponents
@@ -87,7 +87,7 @@ async def plan_restore(services: AppComponents, request: RestoreRequest) -> Plan
         await add_data(services, document, target, members, {app: saved[app].manifest for app in absent})
     for app in sorted({*members, *absent}):
         if app in absent:
-            await _add_creation(services, plan, app, history)
+            await _add_creation(services, plan, request, app, history)
         elif app in target.apps:
             await _add_return(services, plan, request, app)
         elif group_name(members[app]) == group:  # a newer server stays with its data
@@ -113,11 +113,16 @@ def restored_data(state: LedgerState, document: ProjectRollback, manifest: Manif
     return Restored(volumes=has_volumes, database=has_tables or database in document["databases"])
 
 
-async def _add_creation(services: AppComponents, plan: Plan, app: str, history: list[Checkpoint]) -> None:
+async def _add_creation(
+    services: AppComponents, plan: Plan, request: RestoreRequest, app: str, history: list[Checkpoint]
+) -> None:
     assert plan.state is not None
     document, saved = plan.document, plan.state.apps[app]
     restored = restored_data(services.ledger.state, document, saved.manifest)
-    created = await plan_creation(services, document["name"], saved, plan.target, history, restored)
+    if request.is_rename:  # it takes the place of the original, with the same access and the same shared data
+        created = Creation(Return(saved.release, saved.manifest, []), saved.secrets, [], [])
+    else:
+        created = await plan_creation(services, request.group, saved, plan.target, history, restored)
     await _check_images(services, plan, created.planned.release)
     plan.returns[app], plan.secrets[app], plan.domains[app] = created.planned, created.secrets, created.domains
     document["warnings"] += [f"{app}: {text}" for text in created.warnings]

@@ -131,7 +131,8 @@ async def create_app(
     text = rollbacks.combined_text(manifest, planned.release.manifest_text)
     await open_resources(services, manifest, text, deadline=change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S))
     services.scheduler.check(manifest)
-    await claim_domains(services.ledger, manifest.name, manifest.domains)
+    free = [name for name in manifest.domains if not _is_taken(services.ledger.state, name, manifest.name)]
+    await claim_domains(services.ledger, manifest.name, free)  # a rename hands over the others later
     await add_release(services, planned, entry, saved)
 
 

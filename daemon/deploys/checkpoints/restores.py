@@ -7,7 +7,7 @@ the first attempt.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
 from daemon.apps.projects.checkpoints import Checkpoint, SavedApp, with_draft, without_draft, without_dumps
@@ -24,7 +24,7 @@ from daemon.deploys.checkpoints.history import (
     rollback_command,
     store_checkpoint,
 )
-from daemon.deploys.checkpoints.pending import Pending, RestoreRequest, read_pending, write_pending
+from daemon.deploys.checkpoints.pending import Pending, RestoreRequest, check_not_restoring, read_pending, write_pending
 from daemon.deploys.checkpoints.plans import Plan, plan_restore
 from daemon.deploys.checkpoints.restored_data import wait_for_volumes
 from daemon.deploys.checkpoints.saving import describe_group, with_gaps, with_state
@@ -44,9 +44,6 @@ from mesh.rpc.failures import sole_error
 SECOND_WAIT_S = 20.0
 """For a service that has failed while the others were starting."""
 
-ATTEMPTS = 10
-"""Of the leader. After a power cut, the first ones may find that a node is not back yet."""
-
 
 async def accept_restore(services: AppComponents, request: RestoreRequest) -> Work[ProjectLine]:
     """Check a restore, and return its work. That cannot be cancelled, because the apps would stay stopped."""
@@ -55,6 +52,8 @@ async def accept_restore(services: AppComponents, request: RestoreRequest) -> Wo
     if earlier is not None and not earlier.error and request.to in (None, earlier.request.to):
         request = replace(request, to=earlier.request.to)
     if earlier is None or earlier.error or earlier.request != request:
+        if earlier is not None and earlier.request.original:
+            check_not_restoring(services, request.group, "restore")
         request, earlier = replace(request, to=(await plan_restore(services, request)).target.number), None
 
     async def run(emit: Emit[ProjectLine]) -> None:
@@ -69,25 +68,6 @@ async def accept_restore(services: AppComponents, request: RestoreRequest) -> Wo
     return Work(name, subject, run, can_cancel=False, failure_event="project.failed")
 
 
-async def finish_restore(services: AppComponents, group: str) -> None:
-    """Make one attempt to finish a restore whose node has died."""
-
-    async def discard(line: ProjectLine) -> None:
-        """Take a line of progress, which no client follows."""
-
-    async def attempt() -> None:
-        await services.ledger.read_barrier(deadline=change_deadline(services))
-        if (pending := read_pending(services, group)) is None or pending.error:
-            return
-        await write_pending(services, group, replace(pending, attempts=pending.attempts + 1))
-        restore = Restore(services, pending.request, report, was_begun=True, is_last=pending.attempts + 1 >= ATTEMPTS)
-        last = await restore.run()
-        services.events.add("checkpoint.restored", f"finished an interrupted restore: {last['text']}")
-
-    report = ProjectReport(services, group, discard)
-    await lock_of(services, group).run(attempt, report.on_wait)
-
-
 class Restore:
     """One attempt at a restore, under the group's lock.
 
@@ -95,6 +75,7 @@ class Restore:
         request: Names its checkpoint.
         was_begun: An earlier attempt has begun it, and may have finished it while this one waited for the lock.
         is_last: After a failure, the leader is not to try again.
+        hand_over: The last step of a rename, between the copy of the data and the start.
     """
 
     def __init__(
@@ -105,7 +86,9 @@ class Restore:
         *,
         was_begun: bool = False,
         is_last: bool = True,
+        hand_over: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._hand_over = hand_over
         self._services = services
         self._request = request
         self._group = request.group
@@ -120,11 +103,14 @@ class Restore:
         services, group = self._services, self._group
         await services.ledger.read_barrier(deadline=change_deadline(services))
         earlier = read_pending(services, group)
-        is_resumed = earlier is not None and earlier.request == self._request and not earlier.error
-        if (earlier is None and self._was_begun) or (earlier is not None and is_resumed and earlier.is_applied):
+        is_applied = earlier is not None and earlier.is_applied and earlier.request == self._request
+        if earlier is not None and earlier.error and not earlier.request.is_rename:  # the apps may have run since
+            is_applied = False
+        if is_applied or (earlier is None and self._was_begun):
             history = read_checkpoints(services, group)
             self._undo = next((each.first for each in reversed(history) if each.reason == "rollback"), 0)
-            return await self._finish(next((each for each in history if each.number == self._request.to), None))
+            target = next((each for each in history if each.number == self._request.to), None)
+            return await self._finish(target)
         try:
             return await self._finish(await self._apply(earlier))
         except (FreecloudError, BaseExceptionGroup) as failure:
@@ -138,7 +124,7 @@ class Restore:
     def _way_out(self) -> str:
         request = self._request
         if request.original:
-            return "the clone is stopped; repeat the command, or delete it with `apps remove` and `apps purge`"
+            return f"{request.group} is stopped; repeat the command to finish the {request.noun}"
         again = self._command(request.to or 0, keeps_data=request.keep_data)
         undo = f", or undo with `{self._command(self._undo, keeps_data=False)}`" if self._undo else ""
         if self._is_from_backup:
@@ -162,7 +148,8 @@ class Restore:
         if await self._dump_databases(plan):
             plan = await plan_restore(services, request)
         self._replaces_data = plan.replaces_data
-        self._report.warn(group, *plan.document["warnings"])
+        if not request.is_rename:  # they are about the data that it goes on using
+            self._report.warn(group, *plan.document["warnings"])
         pending = Pending(request, attempts=earlier.attempts if earlier and self._was_begun else 0)
         await write_pending(services, group, pending)
         if not request.original:
@@ -247,6 +234,8 @@ class Restore:
         members = all_groups(services.ledger.state).get(group, {})
         apps = {app: each for app, each in (target.apps if target else {}).items() if app in members}
         report.states |= dict.fromkeys(apps, ("stopped", ""))
+        if self._hand_over is not None:
+            await self._hand_over()
         if unconfirmed := unconfirmed_secrets(services, group):
             cure = f"set or remove each, or run `freecloud secrets confirm NAME --app {group}`, and then start it"
             report.warn(group, f"it stays stopped until you confirm these secrets: {', '.join(unconfirmed)}; {cure}")
@@ -259,7 +248,7 @@ class Restore:
             report.warn(group, f"the checkpoints do not record that this restore has ended: {error}")
         text = f"returned to checkpoint {request.to}"
         if target is None or target.reason == "copy":
-            text = f"cloned from {request.original}" if request.original else "restored from the backup"
+            text = f"{request.noun}d from {request.original or 'the backup'}"
         if failed := [report.service_of(app) for app, (state, _) in report.states.items() if state == "failed"]:
             text += f", but {', '.join(failed)} did not start"
         results = [report.result(report.service_of(app), app) for app in sorted(report.states)]

@@ -91,7 +91,7 @@ def checkpoint_warnings(services: AppComponents) -> list[str]:
         warnings.append(f"cannot read the checkpoints of {group}: {error.why or error.what}")
     for group in pending_groups(services):
         if (pending := read_pending(services, group)) is not None and (pending.error or pending.attempts):
-            action = f"the {'clone' if pending.request.original else 'restore'} of {group}"
+            action = f"the {pending.request.noun} of {pending.request.original or group}"
             if pending.error:
                 warnings.append(f"{action} failed, and left it stopped: {pending.error}; repeat the command")
             else:

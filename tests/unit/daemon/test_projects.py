@@ -152,7 +152,9 @@ async def test_the_lock_lets_one_client_work_at_a_time_and_survives_a_key_rotati
 
     async with trio.open_nursery() as nursery:
         for name in ("first", "second"):
-            nursery.start_soon(ProjectLock(shop.ledger, shop.sealed, "p").run, lambda name=name: work(name), no_wait)
+            nursery.start_soon(
+                ProjectLock(shop.ledger, shop.sealed, "p", "n1").run, lambda name=name: work(name), no_wait
+            )
             await trio.sleep(1)
     assert (steps, list(shop.state.secrets)) == (["first begins", "first ends", "second begins", "second ends"], [])
 
@@ -175,10 +177,10 @@ async def test_a_holder_without_a_quorum_stops_before_another_takes_over(
 
     began = trio.current_time()
     with pytest.raises(ConflictError, match="could not renew its lock"):
-        await ProjectLock(shop.ledger, shop.sealed, "p").run(cut_off, no_wait)
+        await ProjectLock(shop.ledger, shop.sealed, "p", "n1").run(cut_off, no_wait)
     stopped = trio.current_time()
     monkeypatch.undo()
-    taken = await ProjectLock(shop.ledger, shop.sealed, "p").run(now, no_wait)
+    taken = await ProjectLock(shop.ledger, shop.sealed, "p", "n1").run(now, no_wait)
     assert stopped - began < lock.TAKE_OVER_S <= taken - stopped
 
 

@@ -74,7 +74,7 @@ SET ROLE app_blog; CREATE TABLE posts AS SELECT 1 AS n;
 
 SHOP = r"""
 CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE SEQUENCE "it's"; CREATE TABLE public.notes (id serial, body text);
-CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n * 2';
+CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE LANGUAGE sql SET search_path = "$user" AS 'SELECT n * 2';
 CREATE TABLE people (id serial PRIMARY KEY, n int GENERATED ALWAYS AS IDENTITY, mail citext UNIQUE, land text
     REFERENCES lands, mood mood DEFAULT 'ok', ticket int DEFAULT nextval('"it''s"'),
     site text DEFAULT 'app_shop.people',
@@ -125,6 +125,20 @@ def test_a_point_has_the_rows_of_its_snapshot(history: History, sharding: str) -
         for _, root in history.points
     ]
     assert counts == [{"public.a": 1, "public.b": 1}, {"public.a": 2}]
+
+
+def test_a_point_without_new_definitions_is_complete(shop: History) -> None:
+    shop.run("CREATE TABLE s (id int PRIMARY KEY) WITH (shard_key = id)", role="app_shop")
+    shop.save()
+    shop.run("INSERT INTO people (mail) VALUES ('c'); INSERT INTO s VALUES (2), (1)", role="app_shop")
+    updated = shop.save()["root"]
+    shop.points = []
+    assert contents(shop, shop.save()["root"]) == contents(shop, updated)
+
+
+def contents(history: History, root: str) -> list[Any]:
+    records = opened(history.reader, read_manifest(history.reader, root)["freecloud"])
+    return [(each.kind, each.header, list(each.body)) for each in records]
 
 
 def test_a_renamed_label_is_noticed(history: History) -> None:

@@ -16,7 +16,7 @@ PATH = "/v1/db/history"
 
 SAVE = schema(reason="string", database="string", best_effort="boolean")
 SAVE["properties"]["database"]["description"] = "With `best_effort`, the database that is about to be changed"
-SAVE["properties"]["best_effort"]["description"] = "Wait at most 20 s, and return a failure as a warning"
+SAVE["properties"]["best_effort"]["description"] = "Wait at most 10 s, and return a failure as a warning"
 
 RESTORE = schema(("table",), table="string", database="string", point="string", name="string")
 RESTORE["properties"]["table"]["description"] = "A table, or `SCHEMA.*` for all dropped objects of a schema"

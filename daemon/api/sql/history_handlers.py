@@ -26,7 +26,7 @@ from daemon.sql.history.points import Point
 from daemon.sql.history.statements import split_name, unquoted
 from daemon.sql.sql_access import OWNER
 from daemon.web.answers import Emit, Lines
-from mesh.errors import UsageError
+from mesh.errors import MissingError, UsageError
 
 TEXT_CHARS_MAX = 200
 
@@ -95,12 +95,16 @@ async def restore_table(call: Call) -> Lines[HistoryRestoreStep]:
     body, history = await json_of(call, RESTORE, exact=True), call.services.sql_history.operations
     _check_texts(body, "table", "database", "point", "name")
     wanted = {"database": body.get("database") or OWNER, "table": body["table"], "name": body.get("name") or ""}
-    points = (await history.find(body["point"]),) if body.get("point") else (await history.store.index()).points
+    chosen = [await history.find(body["point"])] if body.get("point") else []
 
     async def restore(emit: Emit[HistoryRestoreStep]) -> None:
         async def tell(message: Message) -> None:
             await emit({"progress": message.get("progress"), "warning": message.get("warning"), "restored": None})
 
+        if not chosen:
+            await history.wait_for_saves(lambda text: tell({"progress": text}))
+        if not (points := chosen or (await history.store.index()).points):
+            raise MissingError(f"cannot restore {body['table']}", why="the SQL history has no points yet")
         result = await history.restore_table(points, wanted, tell)
         restored: RestoredTables = {
             "point": result["point"],

@@ -223,7 +223,7 @@ class Dump:
             if each[0] not in self._skipped and str(each[2]).startswith(self._name_start)
         ]
         names = self._names = {oid: str(name) for oid, _, name in relations}
-        self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
+        self._columns = {oid: list(self._ask_about(COLUMNS, oid)) for oid, kind, _ in relations if kind != "S"}
         sequences = self._sequences = [each for each in self._ask(SEQUENCES) if each[0] in names]
         for each in sequences:
             if each[8] != "i":
@@ -252,6 +252,10 @@ class Dump:
         self._materialized = {name: oid for oid, kind, name in relations if kind == "m"}
         views = {names[oid]: oid for oid, kind, _ in relations if kind in ("v", "m")}
         yield from self._views(views, self._materialized, waiting, needs)
+
+    def _ask_about(self, query: str, oid: str | None) -> Iterator[Row]:
+        """Run a catalog query that is repeated for each relation."""
+        return self._ask(query.format(oid))
 
     def _has_computed_columns(self, table: str) -> bool:
         expressions = (str(expression) for *_, generated, expression in self._columns[table] if generated)
@@ -289,9 +293,11 @@ class Dump:
         return waiting
 
     def _positions(self) -> Iterator[str]:
-        for name in (self._names[sequence] for sequence, *_ in self._sequences):
-            ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {name}")
-            yield f"SELECT pg_catalog.setval({literal(name)}, {value}, {'true' if is_called == 't' else 'false'});"
+        return (self._position(self._names[sequence]) for sequence, *_ in self._sequences)
+
+    def _position(self, sequence: str) -> str:
+        ((value, is_called),) = self._ask(f"SELECT last_value, is_called FROM {sequence}")
+        return f"SELECT pg_catalog.setval({literal(sequence)}, {value}, {'true' if is_called == 't' else 'false'});"
 
     def _refreshed(self) -> Iterator[str]:
         """Index the materialized views, and compute the populated ones."""
@@ -310,7 +316,7 @@ class Dump:
 
     def _comments(self) -> Iterator[str]:
         for number, letter, name in self._relations:
-            for text, column in self._ask(COMMENTS.format(number)):
+            for text, column in self._ask_about(COMMENTS, number):
                 yield from comment(f"COLUMN {name}.{column}" if column else f"{KINDS[str(letter)]} {name}", text)
 
     def _sharding(self) -> dict[str | None, str]:
@@ -322,7 +328,7 @@ class Dump:
         return {oid: f" WITH ({', '.join(listed)})" for oid, listed in options.items()}
 
     def _indexes(self, table: str) -> Iterator[str]:
-        for definition, index, remark in self._ask(INDEXES.format(table)):
+        for definition, index, remark in self._ask_about(INDEXES, table):
             yield f"{definition};"
             yield from comment(f"INDEX {index}", remark)
 
@@ -354,7 +360,7 @@ class Dump:
     def _constraints(self, oid: str, later: list[str]) -> Iterator[str]:
         """Those that come with the table; the others go to `later`."""
         table = self._names[oid]
-        for name, kind, definition, remark, check in list(self._ask(CONSTRAINTS.format(oid))):
+        for name, kind, definition, remark, check in list(self._ask_about(CONSTRAINTS, oid)):
             text = f"CONSTRAINT {name} {definition}"
             if kind == "c" and not text.endswith(" NOT VALID") and self._may_fail(table, str(check)):
                 text += " NOT VALID"

@@ -54,6 +54,7 @@ class DatabaseDump(Dump):
         super().__init__(ask)
         self._name, self._archive, self._context = name, archive, context
         self._valid: list[tuple[str, str, bool]] = []  # the table and name of each valid constraint; is it a check?
+        self._prepared: dict[str, str] = {}  # the name of each prepared query
 
     def save_access(self) -> dict[str, int]:
         """Save the owner and privileges of an attached database."""
@@ -70,11 +71,7 @@ class DatabaseDump(Dump):
         self._add_access(access)
         # The snapshot of sharded tables is lost when writers fill the buffer, so these are read first.
         for oid in sorted(self._tables, key=lambda oid: oid not in self._sharded):
-            table = self._names[oid]
-            columns = [column for column in self._columns[oid] if not column[4]]  # without the generated ones
-            header = {"table": table, "columns": [column[0] for column in columns], "owner": access.owners[table]}
-            rows = with_unused_oids(self._rows_of(oid, columns), [column[1] for column in columns])
-            self._add_rows(oid, header, self._blocks(table, rows))
+            self._add_table(oid, access.owners[self._names[oid]])
         self._add_statements(chain(self._positions(), self._later, self._triggers(), self._comments()))
         for view, is_populated in self._refresh_order():
             if is_populated:
@@ -86,6 +83,13 @@ class DatabaseDump(Dump):
         for (function,) in self._ask(OMITTED_FUNCTIONS):
             self._context.warn_of_omission(f"the function {function} of the database {self._name} is not included")
         return {"databases": 1, "tables": len(self._tables), "rows": self.rows}
+
+    def _ask_about(self, query: str, oid: str | None) -> Iterator[Row]:
+        """Prepare the query, because planning it takes longer than running it."""
+        if query not in self._prepared:
+            name = self._prepared[query] = f"freecloud_dump_{len(self._prepared)}"
+            list(self._ask(f"PREPARE {name}(oid) AS {query.format('$1')}"))
+        return self._ask(f"EXECUTE {self._prepared[query]}({oid})")
 
     def _schema(self) -> Iterator[str]:
         """Yield the definitions. Indexes precede the rows, because building one later can need all rows in memory."""
@@ -107,7 +111,7 @@ class DatabaseDump(Dump):
     def _constraints(self, oid: str, later: list[str]) -> Iterator[str]:
         """Yield the keys. Checks and foreign keys are added after the rows as NOT VALID, and validated one by one."""
         table = self._names[oid]
-        for name, kind, definition, remark, _ in list(self._ask(CONSTRAINTS.format(oid))):
+        for name, kind, definition, remark, _ in list(self._ask_about(CONSTRAINTS, oid)):
             text = f"CONSTRAINT {name} {definition}"
             if kind in ("p", "u"):
                 yield text
@@ -118,6 +122,13 @@ class DatabaseDump(Dump):
 
     def _add_statements(self, statements: Iterable[str]) -> None:
         self._archive.add("statements", {}, statement_lines(statements))
+
+    def _add_table(self, oid: str, owner: str) -> None:
+        table = self._names[oid]
+        columns = [column for column in self._columns[oid] if not column[4]]  # without the generated ones
+        header = {"table": table, "columns": [column[0] for column in columns], "owner": owner}
+        rows = with_unused_oids(self._rows_of(oid, columns), [column[1] for column in columns])
+        self._add_rows(oid, header, self._blocks(table, rows))
 
     def _add_rows(self, oid: str, header: dict[str, Any], blocks: Iterator[bytes]) -> None:
         """Write a table's rows. It is read only as `blocks` is consumed."""

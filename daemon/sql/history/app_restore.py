@@ -100,7 +100,7 @@ class _AppLoad(PartialLoad):
         ]
         if not drops:
             return
-        drops.sort(key=lambda text: text.startswith(("DROP TYPE", "DROP SEQUENCE")))  # else tables would be rewritten
+        drops.sort(key=lambda text: not text.startswith("DROP TABLE"))  # else their columns would be dropped one by one
         before = set(self.session.rows(PARTS))
         self.session.commit([f"SET lock_timeout = '{LOCK_TIMEOUT}'", *drops])
         lost = before - set(self.session.rows(PARTS))

@@ -22,9 +22,12 @@ from daemon.sql.dump.session import BUSY, LOST_SNAPSHOT, explained, sqlstate
 from daemon.sql.history.chunks import ChunkReader
 from daemon.sql.history.manifest import opened, read_manifest
 from daemon.sql.history.saving import Snapshot
-from mesh.errors import FreecloudError
+from mesh.errors import FailedError, FreecloudError
 
-PROGRESS_EVERY_S = 1.0
+ATTEMPTS = 3
+CONFLICTS = ("40001", "40P01")
+
+PROGRESS_EVERY_S = 3.0
 WARNINGS_MAX = 50
 
 
@@ -91,6 +94,12 @@ def _restore_app(home: Path, job: dict[str, Any]) -> dict[str, Any]:
 
     reader = ChunkReader(_get)
     records = [record for each in read_manifest(reader, job["root"]).values() for record in each]
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return restore_app(home, opened(reader, records), job["app"], job["into"], _Messages())
+        except FailedError as error:
+            if not isinstance(error.__cause__, FreecloudError) or sqlstate(error.__cause__) not in CONFLICTS:
+                raise
     return restore_app(home, opened(reader, records), job["app"], job["into"], _Messages())
 
 

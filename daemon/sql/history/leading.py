@@ -26,7 +26,8 @@ from daemon.sql.history.points import (
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError
 
-RETRY_S, RETRY_S_MAX = 60.0, 3600.0
+RETRY_S, RETRY_S_MAX = 60.0, 600.0
+WORK_PAUSE_S_MAX = 3600.0
 FAILURES_SHOWN = 2
 """So many failures in a row are a problem. One can be an election."""
 
@@ -60,8 +61,8 @@ class Leadership:
         except FreecloudError as error:
             self._failures += 1
             self._may_have_garbage = True
-            pause_s = max(self._backoff.failed(), (trio.current_time() - began) * PAUSE_PER_WORK)
-            self._retry_at = trio.current_time() + min(pause_s, RETRY_S_MAX)
+            work_pause_s = min((trio.current_time() - began) * PAUSE_PER_WORK, WORK_PAUSE_S_MAX)
+            self._retry_at = trio.current_time() + max(self._backoff.failed(), work_pause_s)
             self._core.events.add("database.history-failed", f"the SQL history failed: {error}")
             if self._failures >= FAILURES_SHOWN:
                 await self._publish(str(error))
@@ -79,7 +80,6 @@ class Leadership:
             return
         position, has_objects = await history.current_state()
         if has_objects:
-            self._core.headroom.check_data_addition()
             await history.take(SCHEDULED)
         elif index.newest is not None:  # the last tables' points begin to age
             now_ms = await self._core.leaders_clock.now_ms()

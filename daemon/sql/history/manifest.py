@@ -3,6 +3,7 @@
 The records are those of `daemon.sql.dump.records`. Two kinds have further fields in their headers:
 
     database  version: a hash that changes with the catalog and with the rows of the database's tables
+              catalog: the Raft entry of the catalog's last change, or "" if no database has a table
     rows      version: the same for one table
               rows, size_bytes: of the body
               definitions: the name, type and generating expression of each column

@@ -17,7 +17,7 @@ from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.sql.dump.session import BUSY
 from daemon.sql.history import EMPTY_POINT, LEVEL
-from daemon.sql.history.points import HOUR_MS, SCHEDULED, Index, Point, with_point
+from daemon.sql.history.points import HOUR_MS, SCHEDULED, Index, Point, with_first_epoch, with_point
 from daemon.sql.history.store import HistoryStore
 from daemon.sql.instances import Instances
 from daemon.sql.sql_access import OWNER
@@ -46,6 +46,7 @@ class History:
         self.core, self.instances = core, instances
         self.store = HistoryStore(files)
         self._saves, self._restores = trio.Semaphore(SAVES_MAX), trio.Semaphore(RESTORES_MAX)
+        self._saving: set[trio.Event] = set()
 
     @asynccontextmanager
     async def prepare(
@@ -53,6 +54,9 @@ class History:
     ) -> AsyncIterator[PreparedPoint]:
         GATE.require(LEVEL)
         async with AsyncExitStack() as stack:
+            self._saving.add(done := trio.Event())
+            stack.callback(self._saving.remove, done)
+            stack.callback(done.set)
             point = PreparedPoint(self, reason, is_marked, lambda: self._start_saving(stack, database))
             await point.start()
             yield point
@@ -105,6 +109,14 @@ class History:
         position = self.instances.store.applied
         return position, await self.instances.has_objects()
 
+    async def wait_for_saves(self, report: Report) -> None:
+        """Wait for the points that this node is saving, because one may have the table that was just dropped."""
+        if saving := list(self._saving):
+            await report("waiting for a point that is being saved")
+        with trio.move_on_after(STALL_S):
+            for done in saving:
+                await done.wait()
+
     async def find(self, point_id: str) -> Point:
         if point_id == EMPTY_POINT:
             return Point(0, "", is_marked=False, position=0, id=EMPTY_POINT)
@@ -154,6 +166,7 @@ class History:
 
         async def put(name: str, content: bytes) -> None:
             try:
+                self.core.headroom.check_chunk_copy()  # the rest of the disk is for the present data
                 await self.store.put(name, content)
             except FreecloudError as error:
                 failures.append(error)
@@ -226,8 +239,8 @@ class PreparedPoint:
             return EMPTY_POINT
         history, began = self._history, trio.current_time()
         index = await history.store.index()
-        if index.newest is None:  # all writers need the same key
-            index = await history.store.change_index(lambda stored: replace(stored, epoch_ms=self._point.at_ms))
+        if not index.epoch_ms:  # none is stored yet, and all writers need the same key
+            index = await history.store.change_index(lambda stored: with_first_epoch(stored, self._point.at_ms))
         base = index.newest
         await self._child.send({"key": index.key, "epoch": index.epoch, "root": base.root if base else ""})
         saved: dict[str, Any] = await history.serve(self._child)

@@ -160,17 +160,17 @@ def pause_ms(index: Index) -> int:
         return 0
     history_ms = newest.clock_ms - index.points[0].clock_ms
     shortest_ms = min(max(history_ms // 2, FIRST_PAUSE_MS), PAUSE_MS)
-    return min(max(shortest_ms, pause_after_ms(newest)), DAY_MS)
-
-
-def pause_after_ms(point: Point) -> int:
-    """Return the pause that makes up for what a point has cost."""
-    return max(point.took_ms * PAUSE_PER_WORK, point.added_bytes * DAY_MS // BYTES_PER_DAY)
+    for_cost_ms = max(newest.took_ms * PAUSE_PER_WORK, newest.added_bytes * DAY_MS // BYTES_PER_DAY)
+    return min(max(shortest_ms, for_cost_ms), DAY_MS)
 
 
 def is_collectable(index: Index, chunk_epoch: int) -> bool:
     """Return whether a chunk that no point of this index needs can be deleted."""
     return chunk_epoch + EPOCHS <= index.epoch
+
+
+def with_first_epoch(index: Index, now_ms: int) -> Index:
+    return index if index.epoch_ms else replace(index, epoch_ms=now_ms)
 
 
 def with_next_epoch(index: Index, now_ms: int) -> Index:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any
 from daemon.sql.dump.dumped_objects import Ask
 from daemon.sql.dump.dumping import CONSTRAINTS
 from daemon.sql.dump.record_dump import DatabaseDump
+from daemon.sql.dump.records import POSITION
 from daemon.sql.dump.session import NO_DATABASE, OWNER, Session, sqlstate
 from daemon.sql.history.chunks import ROWS_BYTES, ChunkReader, ChunkWriter
 from daemon.sql.history.manifest import (
@@ -21,6 +23,7 @@ from daemon.sql.history.manifest import (
     tables_of,
     write_manifest,
 )
+from daemon.sql.history.statements import subject_of
 from mesh.errors import FreecloudError
 
 CHANGES = "SELECT datname, relid, rows_entry, definition_entry, catalog_entry FROM pg_catalog.freecloud_changes"
@@ -37,13 +40,13 @@ class Versions:
 
     def __init__(self, ask: Ask) -> None:
         self.by_database: dict[str, dict[str, str]] = {}
-        self._catalog = ""
+        self.catalog = ""
         for database, oid, rows, definition, catalog in ask(CHANGES):
             self.by_database.setdefault(str(database), {})[str(oid)] = f"{oid}.{definition}.{rows}"
-            self._catalog = str(catalog)
+            self.catalog = str(catalog)
 
     def of_database(self, name: str) -> str:
-        parts = (self._catalog, *sorted(self.by_database.get(name, {}).values()))
+        parts = (self.catalog, *sorted(self.by_database.get(name, {}).values()))
         return hashlib.sha256(" ".join(parts).encode()).hexdigest()[:32]
 
     def of_table(self, database: str, oid: str, types: Iterable[str]) -> str:
@@ -51,7 +54,7 @@ class Versions:
         version = self.by_database[database][oid]
         # An enum's label or a `regclass` value can be renamed without a change to the table.
         has_names = any("." in name or name.startswith("reg") for name in types)
-        return f"{version}.{self._catalog}" if has_names else version
+        return f"{version}.{self.catalog}" if has_names else version
 
 
 class _Silent:
@@ -76,23 +79,48 @@ class _Recorder:
 
 
 class _PointDump(DatabaseDump):
-    def __init__(self, ask: Ask, name: str, writer: ChunkWriter, base: Iterable[StoredRecord]) -> None:
+    def __init__(self, ask: Ask, name: str, writer: ChunkWriter, base: list[StoredRecord]) -> None:
         self._recorder = _Recorder(writer)
         super().__init__(ask, name, self._recorder, _Silent())
         self._versions = Versions(ask)
-        self._base = {each.header["version"]: each for each in base if each.kind == "rows"}
+        self._base = base
+        self._base_tables = {each.header["version"]: each for each in base if each.kind == "rows"}
 
-    def records(self) -> list[StoredRecord]:
-        self.save()
-        self._recorder.records[0].header["version"] = self._versions.of_database(self._name)
+    def records(self, reader: ChunkReader) -> list[StoredRecord]:
+        catalog = self._versions.catalog
+        if catalog and self._base and self._base[0].header.get("catalog") == catalog:
+            self._update(reader)
+        else:
+            self.save()
+        self._recorder.records[0].header.update(version=self._versions.of_database(self._name), catalog=catalog)
         return self._recorder.records
+
+    def _update(self, reader: ChunkReader) -> None:
+        """Take the definitions from the base, and read only rows and the positions of sequences."""
+        after_rows = [each for each in self._base if each.kind == "statements"][-1]
+        for record in self._base:
+            header = record.header
+            if record.kind == "rows":
+                oid = header["version"].partition(".")[0]
+                self._names[oid] = header["table"]
+                self._columns[oid] = [(name, kind, "", "", text, text) for name, kind, text in header["definitions"]]
+                if header["sharding"]:
+                    self._sharded[oid] = header["sharding"]
+                self._add_table(oid, header["owner"])
+            elif record is after_rows:
+                saved = map(json.loads, reader.lines(record.root))
+                self._add_statements(
+                    self._position(subject_of(text)) if POSITION.fullmatch(text) else text for text in saved
+                )
+            else:
+                self._recorder.records.append(StoredRecord(record.kind, dict(header), record.root))
 
     def _add_rows(self, oid: str, header: dict[str, Any], blocks: Iterator[bytes]) -> None:
         columns = self._columns[oid]
         version = self._versions.of_table(self._name, oid, (str(column[1]) for column in columns))
         header |= {"version": version, "sharding": self._sharded.get(oid, "")}
         header["definitions"] = [[name, kind, text if made else ""] for name, kind, _, _, made, text in columns]
-        if (same := self._base.get(version)) is not None:
+        if (same := self._base_tables.get(version)) is not None:
             self._recorder.records.append(StoredRecord("rows", same.header | header, same.root))
             return
         header |= {"key": self._primary_key(oid), "rows": 0, "size_bytes": 0}
@@ -100,7 +128,7 @@ class _PointDump(DatabaseDump):
         self._recorder.records.append(StoredRecord("rows", header, root))
 
     def _primary_key(self, oid: str) -> str:
-        keys = [str(definition) for _, kind, definition, *_ in self._ask(CONSTRAINTS.format(oid)) if kind == "p"]
+        keys = [str(definition) for _, kind, definition, *_ in self._ask_about(CONSTRAINTS, oid) if kind == "p"]
         return keys[0] if keys else ""
 
     def _row_order(self, oid: str) -> str:
@@ -144,10 +172,11 @@ class Snapshot:
         manifest: Manifest = {}
         with closing(self._session):
             versions = Versions(self._session.rows)
-            manifest[self._database] = _read(self._session, self._database, writer, base)
+            dump = _PointDump(self._session.rows, self._database, writer, base.get(self._database, []))
+            manifest[self._database] = dump.records(reader)
         for name in sorted({OWNER, *versions.by_database} - {self._database}):
             is_same = name in base and base[name][0].header["version"] == versions.of_database(name)
-            if records := base[name] if is_same else self._read_other(name, writer, base):
+            if records := base[name] if is_same else self._read_other(name, reader, writer, base):
                 manifest[name] = records
         root = write_manifest(writer, dict(sorted(manifest.items())))
         tables = tables_of(manifest)
@@ -159,7 +188,7 @@ class Snapshot:
             "lacks_tables": bool(tables_of(base).keys() - tables.keys()),
         }
 
-    def _read_other(self, name: str, writer: ChunkWriter, base: Manifest) -> list[StoredRecord]:
+    def _read_other(self, name: str, reader: ChunkReader, writer: ChunkWriter, base: Manifest) -> list[StoredRecord]:
         """Return a database's records, or none if it has just been dropped."""
         try:
             session = Session(self._home, name)
@@ -169,8 +198,4 @@ class Snapshot:
             return []
         with closing(session):
             session.run(BEGIN)
-            return _read(session, name, writer, base)
-
-
-def _read(session: Session, name: str, writer: ChunkWriter, base: Manifest) -> list[StoredRecord]:
-    return _PointDump(session.rows, name, writer, base.get(name, ())).records()
+            return _PointDump(session.rows, name, writer, base.get(name, [])).records(reader)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 LOOK_S = 60.0
 
-BEFORE_S = 20.0
+BEFORE_S = 10.0
 """How long a statement waits for the point that precedes it."""
 
 

@@ -141,6 +141,8 @@ class Renaming:
         return self._new.get(name, name) + key[len(name) :]
 
     def statement(self, text: str) -> str:
+        if not self._new:
+            return text
         if POSITION.fullmatch(text):
             sequence = subject_of(text)
             return text.replace(literal(sequence), literal(self.name(sequence)), 1)

@@ -129,11 +129,16 @@ def with_point(index: Index, point: Point, began: Index, *, lacks_tables: bool =
     if lacks_tables and base is not None:
         points = [replace(each, is_marked=True) if each.id == base.id else each for each in points]
     place = len(points)
-    while place and int(points[place - 1].id) > began.last_id and points[place - 1].position > point.position:
-        place -= 1  # a later snapshot was stored first
+    while place and _is_later(points[place - 1], point):  # its snapshot was stored first
+        place -= 1
     clock_ms = points[place].clock_ms if place < len(points) else index.clock_at(point.at_ms)
     points.insert(place, replace(point, id=str(index.last_id + 1), clock_ms=clock_ms))
     return replace(index, points=tuple(points), last_id=index.last_id + 1)
+
+
+def _is_later(point: Point, other: Point) -> bool:
+    """Compare both, because a clock can be set back, and so can the log by a recovery."""
+    return point.position > other.position and point.at_ms >= other.at_ms
 
 
 def thinned(index: Index, now_ms: int, pinned: Container[str]) -> Index:

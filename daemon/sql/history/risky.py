@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import re
 
-_SPACE = r"(?:\s|--[^\n]*+|/\*(?:[^*]|\*(?!/)){0,4096}+\*/)"
-_RISKY = re.compile(
-    rf"(?:\A|;){_SPACE}{{0,4096}}+(?:"
-    rf"(?P<drop>DROP{_SPACE}++(?:TABLE|SCHEMA|DATABASE|OWNED)|TRUNCATE)\b"
-    r"|(?P<alter>ALTER\s++TABLE)\b(?=[^;]{0,1000}?\bDROP\s++(?!CONSTRAINT\b|DEFAULT\b|NOT\b))"
-    r"|(?P<all_rows>DELETE|UPDATE)\b(?=(?:(?!\bWHERE\b)[^;]){0,1000}+(?:;|\Z)))",
-    re.I,
-)
+_KEYWORD = re.compile(r"\b(?:DROP|TRUNCATE|DELETE|UPDATE)\b")
+_IGNORED = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|\bE'(?:[^'\\]|\\.?)*+'?|'[^']*'?|"[^"]*"?""", re.S)
+"""Comments, strings and quoted names. An unterminated one reaches to the end, so that the search stays linear."""
+
+_START = re.compile(r"\s*+(DROP\s++(?:TABLE|SCHEMA|DATABASE|OWNED)|TRUNCATE|ALTER\s++TABLE|DELETE|UPDATE)\b")
+_DROPS_COLUMN = re.compile(r"\bDROP\b\s*+(?!(?:CONSTRAINT|DEFAULT|NOT|IDENTITY|EXPRESSION)\b)")
+_WHERE = re.compile(r"\bWHERE\b")
 
 
 def reason_before(script: str) -> str:
     """Return the reason for a point, such as "before DROP TABLE", or "" if the script needs none."""
-    if (found := _RISKY.search(script)) is None:
+    if not _KEYWORD.search(script := script.upper()):
         return ""
-    if found["all_rows"]:
-        return f"before {found['all_rows'].upper()} without WHERE"
-    words = re.findall(r"[A-Z]+", (found["drop"] or found["alter"]).upper())
-    return f"before {' '.join(dict.fromkeys((words[0], words[-1])))}"
+    for statement in _IGNORED.sub(" ", script).split(";"):
+        if (found := _START.match(statement)) is None:
+            continue
+        kind = " ".join(found[1].split())
+        if kind in ("DELETE", "UPDATE"):
+            if not _WHERE.search(statement):
+                return f"before {kind} without WHERE"
+        elif kind != "ALTER TABLE" or _DROPS_COLUMN.search(statement):
+            return f"before {kind}"
+    return ""

@@ -24,6 +24,7 @@ const CredentialsScreen = onDemand(
 const FilesScreen = onDemand(async () => (await import("@/screens/files/FilesScreen")).FilesScreen);
 const SqlScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).SqlScreen);
 const TablesScreen = onDemand(async () => (await import("@/screens/sql/tables/TablesScreen")).TablesScreen);
+const HistoryScreen = onDemand(async () => (await import("@/screens/sql/HistoryScreen")).HistoryScreen);
 const ShardsScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).ShardsScreen);
 const InstancesScreen = onDemand(async () => (await import("@/screens/sql/SqlScreen")).InstancesScreen);
 const OperationsScreen = onDemand(async () => (await import("@/screens/operations/OperationsScreen")).OperationsScreen);
@@ -41,6 +42,7 @@ export function Routes() {
       <Route path="/files/:bucket?" component={FilesScreen} />
       <Route path="/sql" component={SqlScreen} />
       <Route path="/sql/tables" component={TablesScreen} />
+      <Route path="/sql/history" component={HistoryScreen} />
       <Route path="/sql/shards" component={ShardsScreen} />
       <Route path="/sql/instances" component={InstancesScreen} />
       <Route path="/operations/:tab?" component={OperationsScreen} />

@@ -23,6 +23,7 @@ const REFRESH_MS = 5000;
 export const TABS = [
   { label: "Query", href: "/sql" },
   { label: "Tables", href: "/sql/tables" },
+  { label: "History", href: "/sql/history" },
   { label: "Shards", href: "/sql/shards" },
   { label: "Attached servers", href: "/sql/instances" },
 ];

@@ -7,6 +7,14 @@ from typing import TypedDict
 from daemon.documents.projects import ProjectCheckpoint
 
 
+class UnconfirmedSecret(TypedDict):
+    """A secret with which an app of a clone may reach the original's data or services."""
+
+    app: str  # App that gets it
+    name: str  # Secret name
+    shared: bool  # Whether it is a secret of the whole mesh, so that changing it affects the original too
+
+
 class AppHistory(TypedDict):
     """The checkpoints of an app, or of the project that it belongs to."""
 
@@ -15,6 +23,7 @@ class AppHistory(TypedDict):
     checkpoints: list[ProjectCheckpoint]  # Newest first
     default: int | None  # The checkpoint that a restore without `to` returns to
     unconfirmed_secrets: list[str]  # Of a clone, the secrets that keep it stopped
+    unconfirmed: list[UnconfirmedSecret]  # The same for each of its apps, sorted by name and app
 
 
 class ClonePlan(TypedDict):

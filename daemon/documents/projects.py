@@ -83,6 +83,8 @@ class ProjectLine(TypedDict):
     warnings: list[str]  # Problems, one sentence each
     access: NotRequired[list[str]]  # Who can reach each web app; only in the last line, if an ingress is open
     rollback: NotRequired[str]  # After a failed deploy or a rollback, the command that returns to the state before it
+    checkpoint: NotRequired[int]  # The checkpoint that `rollback` returns to, or the one that was just taken
+    keep_data: NotRequired[bool]  # Whether `rollback` keeps the data, because the restore replaced none
 
 
 class ProjectCheckpoint(TypedDict):

@@ -197,7 +197,7 @@ async def _update(services: AppComponents, checked: CheckedUpdate, report: Proje
     command = rollback_command(name, first)
     text = f"the update failed; `{command}` returns the program and its data to the state before"
     line = await releases.last_line(report, text, is_healthy=False)
-    line["rollback"] = command
+    line["rollback"], line["checkpoint"] = command, first
     return line
 
 

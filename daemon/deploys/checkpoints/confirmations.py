@@ -14,6 +14,7 @@ from daemon.apps.projects.ownership import all_groups
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.components import AppComponents
 from daemon.deploys.steps.secrets import app_secrets_of
+from daemon.documents.checkpoints import UnconfirmedSecret
 from daemon.secrets.records import change_secret, delete_secret, read_secret
 from mesh.errors import MissingError, RefusedError
 
@@ -50,6 +51,15 @@ def _still_unconfirmed(services: AppComponents, group: str) -> Unconfirmed:
 
 def unconfirmed_secrets(services: AppComponents, group: str) -> list[str]:
     return sorted({name for names in _still_unconfirmed(services, group).values() for name in names})
+
+
+def unconfirmed_documents(services: AppComponents, group: str) -> list[UnconfirmedSecret]:
+    documents: list[UnconfirmedSecret] = [
+        {"app": app, "name": name, "shared": not digest}
+        for app, digests in _still_unconfirmed(services, group).items()
+        for name, digest in digests.items()
+    ]
+    return sorted(documents, key=lambda each: (each["name"], each["app"]))
 
 
 async def confirm_secrets(services: AppComponents, group: str, names: Collection[str]) -> None:

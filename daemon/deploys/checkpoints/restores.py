@@ -254,7 +254,8 @@ class Restore:
         results = [report.result(report.service_of(app), app) for app in sorted(report.states)]
         line = report.last_line(text, results, is_healthy=not failed)
         if self._undo and not request.original:
-            line["rollback"] = self._command(self._undo, keeps_data=not (self._replaces_data or request.is_rollback))
+            line["checkpoint"], line["keep_data"] = self._undo, not (self._replaces_data or request.is_rollback)
+            line["rollback"] = self._command(self._undo, keeps_data=line["keep_data"])
         return line
 
     def _tidied(self, history: list[Checkpoint]) -> list[Checkpoint]:

@@ -78,6 +78,7 @@ def accept_checkpoint(services: AppComponents, group: str) -> Work[ProjectLine]:
             report.warn(name, warning)
         text = f"checkpoint {saved.checkpoint.number} is {'incomplete' if saved.warnings else 'complete'}"
         line = report.last_line(text, [], is_healthy=not saved.warnings)
+        line["checkpoint"] = saved.checkpoint.number
         line["rollback"] = f"freecloud apps restore {group} --to {saved.checkpoint.number}"
         await emit(line)
 

@@ -8,7 +8,7 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.apps.projects.checkpoints import WEEK_MS, Checkpoint, Reason, latest_of
 from daemon.apps.projects.ownership import all_groups
 from daemon.base.clock import wall_ms, when
-from daemon.deploys.checkpoints.confirmations import unconfirmed_secrets
+from daemon.deploys.checkpoints.confirmations import unconfirmed_documents, unconfirmed_secrets
 from daemon.deploys.checkpoints.history import read_checkpoints
 from daemon.deploys.checkpoints.pending import pending_groups, read_pending
 from daemon.deploys.components import AppComponents
@@ -65,6 +65,7 @@ def history_document(services: AppComponents, group: str) -> AppHistory:
         "checkpoints": [checkpoint_document(state, each) for each in reversed(history) if each.reason != "copy"],
         "default": latest_of(history) or None,
         "unconfirmed_secrets": unconfirmed_secrets(services, group),
+        "unconfirmed": unconfirmed_documents(services, group),
     }
 
 

@@ -306,6 +306,7 @@ class _ProjectDeploy:
         text = "all services are deployed" if is_healthy else f"the deploy of {', '.join(failed)} failed"
         line = report.last_line(text, results, is_healthy=is_healthy)
         if self._checkpoint is not None and not is_healthy:
+            line["checkpoint"] = self._checkpoint.first
             line["rollback"] = rollback_command(self._project, self._checkpoint.first)
             line["text"] += f"; `{line['rollback']}` returns all services and their data to the state before"
         return line

@@ -337,6 +337,18 @@ def test_the_life_of_an_app_with_a_volume(cloud, tmp_path) -> None:
     assert cloud.apps.scale("keeper", 1)["stopped"]
     assert cloud.apps.start("keeper")["outcome"] == "healthy"
     assert cloud.apps.rollback("keeper", to=1)["release"] == 1
+    wait_until("the rollback has ended", lambda: cloud.apps.get("keeper")["state"] == "stable")
+    cloud.secrets.set("API_KEY", "right", app="keeper")
+    saved = cloud.apps.checkpoint("keeper")["checkpoint"]
+    assert cloud.apps.history("keeper")["checkpoints"][0]["number"] == saved
+    cloud.secrets.set("API_KEY", "wrong", app="keeper")
+    assert cloud.apps.plan_restore("keeper", to=saved)["secrets"] == ["keeper/API_KEY"]
+    restored = cloud.apps.restore("keeper", to=saved, keep_data=True)
+    assert restored["keep_data"]
+    assert restored["checkpoint"] > saved
+    assert cloud.apps.plan_clone("keeper", "twin")["secrets"] == ["API_KEY"]
+    assert cloud.apps.clone("keeper", "twin", to=saved, keep_secrets="API_KEY")["services"][0]["state"] == "healthy"
+    cloud.apps.remove("twin")
     cloud.apps.remove("keeper")
     wait_until("the app is gone", lambda: not cloud.apps.list())
 

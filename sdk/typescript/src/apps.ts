@@ -38,6 +38,26 @@ export interface RollbackOptions {
   dryRun?: boolean;
 }
 
+export interface ProgressOptions extends CallOptions {
+  onProgress?: (line: api.ProjectLine) => void;
+}
+
+export interface RestoreOptions extends ProgressOptions {
+  /** The number of a checkpoint. The default is the latest. */
+  to?: number;
+  /** Return only the release, the settings and the secrets. */
+  keepData?: boolean;
+  /** Keep the present values of its secrets. */
+  keepSecrets?: boolean;
+}
+
+export interface CloneOptions extends ProgressOptions {
+  /** The number of a checkpoint. The default is the present state. */
+  to?: number;
+  /** The secrets whose values the copy may keep. It stays stopped until each other one is changed or removed. */
+  keepSecrets?: string[];
+}
+
 export class Apps {
   readonly #mesh: Mesh;
   readonly #deployFolder?: DeployFolder;
@@ -112,6 +132,56 @@ export class Apps {
 
   async releases(name: string): Promise<api.ReleaseDetails[]> {
     return (await this.#mesh.json<api.Releases>("GET", route`/v1/apps/${name}/releases`)).releases;
+  }
+
+  /** List the checkpoints of an app or a project, which may have been removed. */
+  async history(name: string): Promise<api.AppHistory> {
+    return this.#mesh.json("GET", route`/v1/apps/${name}/checkpoints`);
+  }
+
+  /** Save the release, secrets and data now. The result has the number in `checkpoint`. Throws if it is incomplete. */
+  async checkpoint(name: string, options: ProgressOptions = {}): Promise<api.ProjectLine> {
+    return this.#follow(route`/v1/apps/${name}/checkpoints`, {}, options);
+  }
+
+  /** Describe what `restore` would change and lose. */
+  async planRestore(name: string, options: Omit<RestoreOptions, "onProgress"> = {}): Promise<api.ProjectRollback> {
+    const { to, keepData, keepSecrets, signal, timeoutMs = WORK_TIMEOUT_MS } = options;
+    const query = { to, keep_data: keepData || undefined, keep_secrets: keepSecrets || undefined };
+    return this.#mesh.json("GET", route`/v1/apps/${name}/restore`, { query, signal, timeoutMs });
+  }
+
+  /** Return to a checkpoint, and wait until the app runs. The result's `checkpoint` and `keep_data` undo that. */
+  async restore(name: string, options: RestoreOptions = {}): Promise<api.ProjectLine> {
+    const body = { to: options.to, keep_data: options.keepData, keep_secrets: options.keepSecrets };
+    return this.#follow(route`/v1/apps/${name}/restore`, body, options);
+  }
+
+  /** Describe what `clone` would copy, and name the secrets that need a confirmation. */
+  async planClone(name: string, newName: string, { to }: { to?: number } = {}): Promise<api.ClonePlan> {
+    const request = { body: { name: newName, to }, isRead: true, timeoutMs: WORK_TIMEOUT_MS };
+    return this.#mesh.json("POST", route`/v1/apps/${name}/clone/plan`, request);
+  }
+
+  /** Make a private copy of an app or a project, with data of its own. */
+  async clone(name: string, newName: string, options: CloneOptions = {}): Promise<api.ProjectLine> {
+    const body = { name: newName, to: options.to, keep_secrets: options.keepSecrets };
+    return this.#follow(route`/v1/apps/${name}/clone`, body, options);
+  }
+
+  /** Give an app or a project another name. It keeps its data, its domains and its tokens. */
+  async rename(name: string, newName: string, options: ProgressOptions = {}): Promise<api.ProjectLine> {
+    return this.#follow(route`/v1/apps/${name}/rename`, { name: newName }, options);
+  }
+
+  async #follow(path: string, body: object, options: ProgressOptions): Promise<api.ProjectLine> {
+    const { onProgress, signal, timeoutMs = WORK_TIMEOUT_MS } = options;
+    const call = { method: "POST", path, body, signal, timeoutMs };
+    const last = await this.#mesh.progress<api.ProjectLine>(call, (line) => !!line.outcome, onProgress);
+    if (last.outcome === "healthy") return last;
+    const details = last.services.filter(({ state }) => state === "failed").map(({ detail }) => detail);
+    const hint = last.rollback && `\`${last.rollback}\` returns to the saved state`;
+    throw specific(localError("failed", last.text, { detail: [...details, ...last.warnings].join("; "), hint }));
   }
 
   logs(name: string, options: LogOptions = {}): AsyncGenerator<api.LogLine> {

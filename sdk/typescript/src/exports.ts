@@ -1,6 +1,6 @@
 /** The names that both entries export. */
 
-export type { Apps, RollbackOptions, SettingsOptions } from "./apps.js";
+export type { Apps, CloneOptions, ProgressOptions, RestoreOptions, RollbackOptions, SettingsOptions } from "./apps.js";
 export type { Cloud } from "./cloud.js";
 export type { Database, DatabaseOptions, Result, Row, RowStream } from "./database.js";
 export type { DeployOptions, GitSource, ImageSource, RolloutOptions } from "./deploy.js";

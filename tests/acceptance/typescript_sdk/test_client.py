@@ -169,6 +169,15 @@ def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     assert.equal((await apps.restart(app)).outcome, "restarted");
     assert.equal((await apps.stop(app)).changed, true);
     assert.equal((await apps.start(app)).outcome, "healthy");
+    const { checkpoint } = await apps.checkpoint(app);
+    assert.equal((await apps.history(app)).checkpoints[0].number, checkpoint);
+    await secrets.set("C", "wrong", { app });
+    assert.deepEqual((await apps.planRestore(app, { to: checkpoint })).secrets, ["managed/C"]);
+    assert.ok((await apps.restore(app, { to: checkpoint })).checkpoint > checkpoint);
+    assert.deepEqual((await apps.planClone(app, "twin")).secrets, ["API_KEY", "C"]);
+    assert.equal((await apps.clone(app, "twin", { keepSecrets: ["C"] })).services[0].state, "stopped");
+    assert.deepEqual((await apps.history("twin")).unconfirmed, [{ app: "twin", name: "API_KEY", shared: false }]);
+    await apps.remove("twin");
     await apps.rollback(app, { to: release });
     assert.ok((await apps.releases(app)).length >= 4);
     await domains.add("managed.test", { app });

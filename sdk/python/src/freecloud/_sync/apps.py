@@ -28,10 +28,14 @@ from freecloud.documents.apps import (
     Scaled,
     Setting,
 )
+from freecloud.documents.checkpoints import AppHistory, ClonePlan
+from freecloud.documents.projects import ProjectLine, ProjectRollback
 from freecloud.documents.removed_apps import AppsPurged, KeptApp
 from freecloud.errors import FailedError, UsageError
 
 _GIT_URL = re.compile(r"[A-Za-z][\w+.-]+://|[^/\s]+@[^/\s]+:")
+
+type OnProjectLine = Callable[[ProjectLine], object]
 
 
 class Apps:
@@ -166,6 +170,89 @@ class Apps:
 
     def releases(self, name: str) -> builtins.list[ReleaseDetails]:
         return cast("list[ReleaseDetails]", (self._session.get(route("/v1/apps/{}/releases", name)))["releases"])
+
+    def history(self, name: str) -> AppHistory:
+        """List the checkpoints of an app or a project, which may have been removed."""
+        return cast("AppHistory", self._session.get(route("/v1/apps/{}/checkpoints", name)))
+
+    def checkpoint(self, name: str, *, on_progress: OnProjectLine | None = None) -> ProjectLine:
+        """Save the release, secrets and data now. The result has the number in `checkpoint`.
+
+        Raises:
+            FailedError: The checkpoint is incomplete.
+        """
+        path = route("/v1/apps/{}/checkpoints", name)
+        return self._follow(path, {}, on_progress, f"the checkpoint of {name} failed")
+
+    def plan_restore(
+        self, name: str, *, to: int | None = None, keep_data: bool = False, keep_secrets: bool = False
+    ) -> ProjectRollback:
+        """Describe what `restore` would change and lose."""
+        query = {"to": to, "keep_data": keep_data or None, "keep_secrets": keep_secrets or None}
+        request = Request("GET", route("/v1/apps/{}/restore", name), query, timeout=OPERATION_S)
+        return cast("ProjectRollback", self._session.call(request))
+
+    def restore(
+        self,
+        name: str,
+        *,
+        to: int | None = None,
+        keep_data: bool = False,
+        keep_secrets: bool = False,
+        on_progress: OnProjectLine | None = None,
+    ) -> ProjectLine:
+        """Return an app or a project to the latest checkpoint, or to checkpoint `to`, and wait until it runs.
+
+        The present state is saved first. The result's `checkpoint` and `keep_data` undo the restore.
+
+        Args:
+            keep_data: Return only the release, the settings and the secrets.
+            keep_secrets: Keep the present values of its secrets.
+        """
+        body = {"to": to, "keep_data": keep_data, "keep_secrets": keep_secrets}
+        path = route("/v1/apps/{}/restore", name)
+        return self._follow(path, body, on_progress, f"the restore of {name} failed")
+
+    def plan_clone(self, name: str, new_name: str, *, to: int | None = None) -> ClonePlan:
+        """Describe what `clone` would copy, and name the secrets that need a confirmation."""
+        path, body = route("/v1/apps/{}/clone/plan", name), {"name": new_name, "to": to}
+        request = Request("POST", path, body=body, repeatable=True, timeout=OPERATION_S)
+        return cast("ClonePlan", self._session.call(request))
+
+    def clone(
+        self,
+        name: str,
+        new_name: str,
+        *,
+        to: int | None = None,
+        keep_secrets: Sequence[str] = (),
+        on_progress: OnProjectLine | None = None,
+    ) -> ProjectLine:
+        """Make a private copy with data of its own, from the present state or from checkpoint `to`.
+
+        Args:
+            keep_secrets: The secrets whose values the copy may keep. It stays stopped until each other secret that
+                was not generated is changed or removed.
+        """
+        names = [keep_secrets] if isinstance(keep_secrets, str) else [*keep_secrets]
+        body = {"name": new_name, "to": to, "keep_secrets": names}
+        return self._follow(route("/v1/apps/{}/clone", name), body, on_progress, f"the clone of {name} failed")
+
+    def rename(self, name: str, new_name: str, *, on_progress: OnProjectLine | None = None) -> ProjectLine:
+        """Give an app or a project another name. It keeps its data, its domains and its tokens."""
+        path = route("/v1/apps/{}/rename", name)
+        return self._follow(path, {"name": new_name}, on_progress, f"the rename of {name} failed")
+
+    def _follow(
+        self, path: str, body: Mapping[str, object], on_progress: OnProjectLine | None, failure: str
+    ) -> ProjectLine:
+        request = Request("POST", path, body=body, timeout=OPERATION_S)
+        last: ProjectLine = run_operation(self._session, request, on_progress, lambda line: line["outcome"])
+        if last["outcome"] == "healthy":
+            return last
+        details = [each["detail"] for each in last["services"] if each["state"] == "failed"]
+        hint = f"`{last['rollback']}` returns to the saved state" if "rollback" in last else ""
+        raise FailedError(failure, why="; ".join([last["text"], *details, *last["warnings"]]), hint=hint)
 
     def logs(self, name: str, *, lines: int = 100, follow: bool = False, replica: str | None = None) -> Logs:
         """Stream the last `lines` lines of each replica, and with `follow` all later ones."""

@@ -1,6 +1,6 @@
 /** Components whose code is a file of its own, which is downloaded when it is first shown. */
 
-import { type ComponentType, lazy, Suspense, useState } from "react";
+import { type ComponentType, type FunctionComponent, lazy, Suspense, useState } from "react";
 
 import { localError } from "@/api/errors";
 import { Loading } from "@/components/states";
@@ -8,7 +8,7 @@ import { Loading } from "@/components/states";
 const loaders = new Set<() => Promise<void>>();
 
 /** Wrap a component from a dynamic import: `onDemand(async () => (await import("./Editor")).Editor)`. */
-export function onDemand<P extends object>(load: () => Promise<ComponentType<P>>): ComponentType<P> {
+export function onDemand<P extends object>(load: () => Promise<ComponentType<P>>): FunctionComponent<P> {
   let preloaded: ComponentType<P> | undefined;
   loaders.add(async () => {
     preloaded = await load();

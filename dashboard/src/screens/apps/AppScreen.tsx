@@ -1,8 +1,9 @@
 import { Boxes, Play, RotateCw, Scaling, Square } from "lucide-react";
-import { type ComponentType, useState } from "react";
+import { type ComponentType, type ReactNode, useState } from "react";
 import { Link, Redirect } from "wouter";
 
 import type { ApiError } from "@/api/errors";
+import type { Loaded } from "@/api/hooks";
 import { ActionButton } from "@/components/actions";
 import { Page, TabLinks } from "@/components/Page";
 import { Empty, Loading, ProblemAlert } from "@/components/states";
@@ -25,8 +26,11 @@ import { ChangesBar } from "@/screens/apps/settings/ChangesBar";
 import { StartDialog, StopDialog } from "@/screens/apps/StopDialogs";
 import { VolumesTab } from "@/screens/apps/VolumesTab";
 import { InstalledNote } from "@/screens/catalog/InstalledNote";
+import { useHistory } from "@/screens/history/data";
+import { HistoryCard, HistoryNotices } from "@/screens/history/parts";
 import { LogViewer } from "@/screens/logs/LogViewer";
-import type { App } from "@sdk/schema";
+import { isRunning, useShownChange } from "@/screens/projects/changes";
+import type { App, AppHistory } from "@sdk/schema";
 
 const SettingsTab = onDemand(async () => (await import("@/screens/apps/settings/SettingsTab")).SettingsTab);
 const VariablesTab = onDemand(async () => (await import("@/screens/apps/settings/VariablesTab")).VariablesTab);
@@ -34,11 +38,12 @@ const TerminalTab = onDemand(async () => (await import("@/screens/apps/terminal/
 
 const PARENT = { label: "Apps", href: "/apps" };
 const AUTOSCALED = "This app scales by itself. Its limits are in the Settings tab.";
+const UNCONFIRMED = "First keep, change or remove each secret of this clone.";
 
 interface Tab {
   path?: string;
   label: string;
-  Content: ComponentType<{ app: App }>;
+  Content: ComponentType<{ app: App; history: Loaded<AppHistory> }>;
   isFor?: (app: App) => boolean;
 }
 
@@ -47,6 +52,7 @@ const TABS: Tab[] = [
   { path: "replicas", label: "Replicas", Content: ReplicasTab },
   { path: "logs", label: "Logs", Content: ({ app }) => <LogViewer app={app.name} /> },
   { path: "releases", label: "Releases", Content: ReleasesTab },
+  { path: "history", label: "History", Content: HistoryCard },
   { path: "variables", label: "Variables", Content: VariablesTab },
   { path: "terminal", label: "Terminal", Content: TerminalTab },
   { path: "volumes", label: "Volumes", Content: VolumesTab, isFor: (app) => app.volumes !== undefined },
@@ -57,10 +63,18 @@ const TABS: Tab[] = [
 
 export function AppScreen({ params }: { params: { name: string; tab?: string } }) {
   const { data: app, error } = useLive("app", { name: params.name });
-  if (app) return <LoadedApp key={app.name} app={app} tab={params.tab} />;
+  const history = useHistory(app?.name, params.tab === "history");
+  // A checkpoint covers all apps of a project, so its changes have the project's name.
+  const group = history.data?.name ?? params.name;
+  const change = useShownChange(group);
+  const notices = <HistoryNotices name={group} change={change} history={history} />;
+  if (app) return <LoadedApp key={app.name} app={app} tab={params.tab} history={history} notices={notices} />;
   return (
     <Page title={params.name} parent={PARENT}>
-      <Card>{error ? <Unavailable name={params.name} error={error} /> : <Loading rows={5} />}</Card>
+      {notices}
+      {!isRunning(change) && (
+        <Card>{error ? <Unavailable name={params.name} error={error} /> : <Loading rows={5} />}</Card>
+      )}
     </Page>
   );
 }
@@ -68,7 +82,11 @@ export function AppScreen({ params }: { params: { name: string; tab?: string } }
 function Unavailable({ name, error }: { name: string; error: ApiError }) {
   if (error.problem.status !== 404) return <ProblemAlert error={error} className="m-4" />;
   return (
-    <Empty icon={Boxes} title={`There is no app named ${name}`} description="It may have been removed.">
+    <Empty
+      icon={Boxes}
+      title={`There is no app named ${name}`}
+      description="If it was removed, you can restore it under Apps."
+    >
       <Link href="/apps" className="link">
         See all apps
       </Link>
@@ -76,7 +94,14 @@ function Unavailable({ name, error }: { name: string; error: ApiError }) {
   );
 }
 
-function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
+interface LoadedAppProps {
+  app: App;
+  tab: string | undefined;
+  history: Loaded<AppHistory>;
+  notices: ReactNode;
+}
+
+function LoadedApp({ app, tab, history, notices }: LoadedAppProps) {
   const [dialog, setDialog] = useState<"scale" | "restart" | "stop" | "start">();
   const close = () => setDialog(undefined);
   const [url] = useAppUrls(app.urls);
@@ -127,20 +152,26 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
               <RotateCw /> Restart
             </ActionButton>
           )}
-          <ActionButton scope="deploy" variant="outline" onClick={() => setDialog(app.stopped ? "start" : "stop")}>
+          <ActionButton
+            scope="deploy"
+            variant="outline"
+            blockedBy={app.stopped && history.data?.unconfirmed.length ? UNCONFIRMED : undefined}
+            onClick={() => setDialog(app.stopped ? "start" : "stop")}
+          >
             {app.stopped ? <Play /> : <Square />} {app.stopped ? "Start" : "Stop"}
           </ActionButton>
           <DeployButton app={app.name} />
         </>
       }
     >
+      {notices}
       <Problems app={app} />
       <InstalledNote app={app} />
       <TabLinks
         label={`Sections of ${app.name}`}
         tabs={tabs.map(({ path, label }) => ({ label, href: path ? `${base}/${path}` : base }))}
       />
-      <Content app={app} />
+      <Content app={app} history={history} />
       <ChangesBar app={app.name} />
       {dialog === "stop" && <StopDialog app={app} onClose={close} />}
       {dialog === "start" && <StartDialog app={app} onClose={close} />}

@@ -6,7 +6,7 @@ import { afterEach, expect, it, vi } from "vitest";
 
 import { api } from "@/api/client";
 import { useConnection } from "@/live/connection";
-import { reuseQuestion } from "@/screens/apps/kept";
+import { removedAppsOf, reuseQuestion } from "@/screens/apps/kept";
 import { RemovedAppsCard } from "@/screens/apps/RemovedApps";
 import { useSession } from "@/session/session";
 import type { KeptApp } from "@sdk/schema";
@@ -36,7 +36,7 @@ it("shows what a purge deletes and keeps, and deletes only after the name is typ
     if (!params.query) apps = [];
     return Promise.resolve({ data: { name: "blog", done: !params.query, apps: [BLOG] } });
   };
-  vi.spyOn(api, "GET").mockImplementation((() => Promise.resolve({ data: { apps } })) as never);
+  vi.spyOn(api, "GET").mockImplementation((() => Promise.resolve({ data: { apps, restorable: [] } })) as never);
   vi.spyOn(api, "DELETE").mockImplementation(purge as never);
   render(<RemovedAppsCard />);
   await screen.findByText("the volume blog/data; the bucket media; the secret KEY");
@@ -53,6 +53,16 @@ it("shows what a purge deletes and keeps, and deletes only after the name is typ
   await userEvent.type(screen.getByLabelText("Type blog to confirm"), "blog");
   await userEvent.click(submit);
   await waitFor(() => expect(screen.queryByText("Removed apps")).toBeNull());
+});
+
+it("lists each removed app once, whether it has data, a checkpoint or both", () => {
+  const site = { name: "site", apps: ["api", "blog"], checkpoint: 2, removed_at: "2027-01-01T00:00:00Z" };
+  const rows = removedAppsOf({ apps: [BLOG, { ...BLOG, name: "old" }], restorable: [site] });
+  expect(rows.map(({ name, kept, restorable }) => [name, !!kept, restorable?.name])).toEqual([
+    ["api", false, "site"],
+    ["blog", true, "site"],
+    ["old", true, undefined],
+  ]);
 });
 
 it("makes a deploy ask only if something was kept", () => {

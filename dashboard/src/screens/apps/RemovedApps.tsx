@@ -1,6 +1,6 @@
-/** Removed apps that still hold data: their list, and the dialog that deletes it. */
+/** Removed apps that still hold data or can be restored: their list, and the dialog that purges one. */
 
-import { Trash2 } from "lucide-react";
+import { Trash2, Undo2 } from "lucide-react";
 import { useState } from "react";
 
 import { api, call } from "@/api/client";
@@ -12,9 +12,13 @@ import { Card, CardHeader } from "@/components/ui/card";
 import { Field, Input } from "@/components/ui/input";
 import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@/components/ui/table";
 import { command } from "@/lib/command";
+import { onDemand } from "@/lib/onDemand";
 import { useLive } from "@/live/topics";
-import { keptInWords, keysOf } from "@/screens/apps/kept";
-import type { KeptApp, RemovedApps } from "@sdk/schema";
+import { keptInWords, keysOf, type RemovedApp, removedAppsOf } from "@/screens/apps/kept";
+import { navigate } from "@/shell/route";
+import type { KeptApp, RemovedApps, RestorableApp } from "@sdk/schema";
+
+const RollbackDialog = onDemand(async () => (await import("@/screens/projects/RollbackDialog")).RollbackDialog);
 
 /** Load the removed apps. They have no live topic, so they are loaded again when an app comes or goes. */
 export function useRemovedApps(): Loaded<RemovedApps> {
@@ -28,15 +32,20 @@ export function useRemovedApps(): Loaded<RemovedApps> {
 export function RemovedAppsCard() {
   const { data, error, reload } = useRemovedApps();
   const [purging, setPurging] = useState<string>();
+  const [restoring, setRestoring] = useState<RestorableApp>();
+  const apps = data ? removedAppsOf(data) : [];
   if (error && error.problem.code !== "scope") return <ProblemAlert error={error} onRetry={reload} />;
-  if (!data?.apps.length) return null;
+  if (apps.length === 0) return null;
   const close = () => {
     setPurging(undefined);
     reload();
   };
   return (
     <Card>
-      <CardHeader title="Removed apps" description="Deploy one again to get its data, secrets and settings back." />
+      <CardHeader
+        title="Removed apps"
+        description="Restore one, or deploy it again to get its data, secrets and settings back."
+      />
       <Table label="Removed apps">
         <TableHeader>
           <TableHead>Name</TableHead>
@@ -47,31 +56,60 @@ export function RemovedAppsCard() {
           </TableHead>
         </TableHeader>
         <TableBody>
-          {data.apps.map((app) => (
-            <RemovedRow key={app.name} app={app} onPurge={() => setPurging(app.name)} />
+          {apps.map((app) => (
+            <RemovedRow key={app.name} app={app} onRestore={setRestoring} onPurge={() => setPurging(app.name)} />
           ))}
         </TableBody>
       </Table>
+      {restoring && (
+        <RollbackDialog
+          kind="restore"
+          name={restoring.name}
+          checkpoint={restoring.checkpoint}
+          onStarted={navigate}
+          onClose={() => setRestoring(undefined)}
+        />
+      )}
       {purging && <PurgeDialog name={purging} onClose={close} />}
     </Card>
   );
 }
 
-function RemovedRow({ app, onPurge }: { app: KeptApp; onPurge: () => void }) {
+interface RowProps {
+  app: RemovedApp;
+  onRestore: (group: RestorableApp) => void;
+  onPurge: () => void;
+}
+
+function RemovedRow({ app, onRestore, onPurge }: RowProps) {
+  const { kept, restorable } = app;
   return (
     <TableRow>
-      <TableCell>
+      <TableCell className="min-w-24">
         <p className="font-medium wrap-anywhere">{app.name}</p>
         {app.project && app.project !== app.name && <p className="text-xs text-muted-foreground">in {app.project}</p>}
       </TableCell>
-      <TableCell className="wrap-anywhere">{keptInWords([app])}</TableCell>
+      <TableCell className="wrap-anywhere">{kept ? keptInWords([kept]) : "no data"}</TableCell>
       <TableCell className="text-muted-foreground max-sm:hidden">
-        {app.removed_at ? <Time at={app.removed_at} /> : "–"}
+        {app.removedAt ? <Time at={app.removedAt} /> : "–"}
       </TableCell>
-      <TableCell className="text-right">
-        <ActionButton scope="admin" variant="outline" size="sm" aria-label={`Purge ${app.name}`} onClick={onPurge}>
-          <Trash2 className="max-sm:hidden" aria-hidden /> Purge
-        </ActionButton>
+      <TableCell>
+        <div className="flex justify-end gap-2 max-sm:flex-col">
+          {restorable && (
+            <ActionButton
+              scope="admin"
+              variant="outline"
+              size="sm"
+              aria-label={`Restore ${app.name}`}
+              onClick={() => onRestore(restorable)}
+            >
+              <Undo2 className="max-sm:hidden" aria-hidden /> Restore
+            </ActionButton>
+          )}
+          <ActionButton scope="admin" variant="outline" size="sm" aria-label={`Purge ${app.name}`} onClick={onPurge}>
+            <Trash2 className="max-sm:hidden" aria-hidden /> Purge
+          </ActionButton>
+        </div>
       </TableCell>
     </TableRow>
   );
@@ -86,7 +124,7 @@ function PurgeDialog({ name, onClose }: { name: string; onClose: () => void }) {
   return (
     <ActionDialog
       title={`Purge ${name}?`}
-      description="This deletes its data, secrets and settings, and cannot be undone."
+      description="This deletes its data, secrets, settings and checkpoints, and cannot be undone."
       command={command("apps", "purge", name)}
       submitLabel="Delete permanently"
       destructive

@@ -124,7 +124,8 @@ function InstallForm({ entry }: { entry: CatalogEntry }) {
     keep({ name });
     const answers = answersOf(questions, typed) as Record<string, never>;
     const body = { entry: entry.name, name, answers, reuse_data: reuseData };
-    await startChange(name, { kind: "install", form: `/catalog/${entry.name}` }, (options) =>
+    const back = { label: "Back to the form", route: `/catalog/${entry.name}` };
+    await startChange(name, { kind: "install", route: projectRoute(name), back }, (options) =>
       api.POST("/v1/installations", { body, ...options }),
     );
     navigate(projectRoute(name));

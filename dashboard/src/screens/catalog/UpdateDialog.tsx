@@ -8,6 +8,7 @@ import { Facts } from "@/components/Page";
 import { Loadable } from "@/components/states";
 import { Alert } from "@/components/ui/alert";
 import { Checkbox } from "@/components/ui/input";
+import { projectRoute } from "@/screens/apps/parts";
 import { answersOf, fieldErrorOf, type Typed, updateCommand } from "@/screens/catalog/answers";
 import { Questions, useFocusOnRefusal } from "@/screens/catalog/Questions";
 import { startChange } from "@/screens/projects/changes";
@@ -45,7 +46,7 @@ export function UpdateDialog({ name, onClose }: { name: string; onClose: () => v
       ...(consents && { detach_data: true }),
     };
     try {
-      await startChange(name, { kind: "update" }, (options) =>
+      await startChange(name, { kind: "update", route: projectRoute(name) }, (options) =>
         api.POST("/v1/installations/{name}/update", { params, body, ...options }),
       );
     } catch (failure) {

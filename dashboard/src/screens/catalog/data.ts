@@ -23,7 +23,7 @@ export function useInstallation(name: string | undefined, facts: unknown): Loade
   return installation;
 }
 
-function useReloadOnChange(facts: unknown, reload: () => void): void {
+export function useReloadOnChange(facts: unknown, reload: () => void): void {
   const now = facts === undefined ? undefined : JSON.stringify(facts);
   const seen = useRef(now);
   useEffect(() => {

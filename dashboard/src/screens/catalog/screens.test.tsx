@@ -12,7 +12,7 @@ import { InstallScreen, useForms } from "@/screens/catalog/InstallScreen";
 import { useChanges } from "@/screens/projects/changes";
 import { ProjectScreen } from "@/screens/projects/ProjectScreen";
 import { useSession } from "@/session/session";
-import type { CatalogUpdate, ProjectLine, ProjectRollback } from "@sdk/schema";
+import type { CatalogUpdate, ProjectCheckpoint, ProjectLine, ProjectRollback } from "@sdk/schema";
 
 const APP = { name: "wiki", installation: "wiki", state: "stable", release: 1, replicas: 1, healthy: 1, urls: [] };
 const live = vi.hoisted(() => ({ apps: [] as object[] }));
@@ -34,6 +34,7 @@ beforeEach(() => {
   responses = {
     "GET /v1/catalog": { entries: [WIKI], installations: [] },
     "GET /v1/installations/{name}": INSTALLED,
+    "GET /v1/apps/{name}/checkpoints": { name: "wiki", apps: ["wiki"], checkpoints: [], unconfirmed: [] },
     [`GET ${PASSWORD}`]: { password: "Xk4m-9pQr" },
   };
   [requests, live.apps, location.hash] = [[], [], ""];
@@ -101,7 +102,7 @@ it("shows a refusal beside its field, and focuses that", async () => {
 it("offers a removed program's data with the answers that belong to it", async () => {
   const data = [{ text: "the volume wiki/data" }];
   const kept = { name: "wiki", entry: "wiki", data, secrets: [], settings: ["env.USER"], answers: { USER: "ada" } };
-  responses["GET /v1/removed-apps"] = { apps: [kept] };
+  responses["GET /v1/removed-apps"] = { apps: [kept], restorable: [] };
   responses["POST /v1/installations"] = refusal("no-quorum", "the mesh has no quorum");
   showForm();
   const reuse = await screen.findByRole<HTMLInputElement>("checkbox", { name: /still has the volume wiki\/data/ });
@@ -175,17 +176,20 @@ it("previews an update, and leads from its failure to the checkpoint that the no
   expect(screen.getByRole("dialog").textContent).toMatch(/Wiki 1.0.*Wiki 2.0.*env.USER.*the volume wiki\/data/);
   expect(screen.queryByRole("alert")).toBeNull();
 
-  responses[`POST ${UPDATE}`] = stream({ outcome: "failed", rollback: "freecloud projects rollback wiki --to 3" });
+  responses[`POST ${UPDATE}`] = stream({ outcome: "failed", checkpoint: 3 });
   await click("Update");
   expect(sent(`POST ${UPDATE}`).at(-1)?.body).toEqual({ answers: { THEME: "dark" } });
 
-  const checkpoint = { number: 3, created_at: "2027-01-01T00:00:00Z", before: "deploy" } as const;
+  const checkpoint: ProjectCheckpoint = {
+    ...{ number: 3, created_at: "2027-01-01T00:00:00Z", before: "deploy", title: "before a deploy" },
+    ...{ releases: { wiki: 1 }, data: ["the volumes of wiki"], gaps: [] },
+  };
   responses[`GET ${ROLLBACK}`] = {
     ...{ name: "wiki", checkpoint, checkpoints: [checkpoint], services: [], volumes: [], warnings: [] },
-    databases: [],
+    ...{ databases: [], tables: [], buckets: [], secrets: [] },
     losses: ["everything written to wiki/data is undone"],
   } satisfies ProjectRollback;
-  responses[`POST ${ROLLBACK}`] = stream({ outcome: "healthy", rollback: "freecloud projects rollback wiki --to 4" });
+  responses[`POST ${ROLLBACK}`] = stream({ outcome: "healthy", checkpoint: 4 });
   await click("Review the rollback");
   await screen.findByText("everything written to wiki/data is undone");
   expect(sent(`GET ${ROLLBACK}`)).toMatchObject([{ params: { query: { to: 3 } } }]);

@@ -16,13 +16,15 @@ export interface SecretChange {
   advice?: string;
 }
 
+type Secret = Pick<SecretRow, "name" | "owner" | "apps">;
+
 interface DialogProps {
   onChanged: (change: SecretChange) => void;
   onClose: () => void;
 }
 
 /** Add a secret, or replace the value of `row`. */
-export function SetSecretDialog({ row, onChanged, onClose }: DialogProps & { row?: SecretRow }) {
+export function SetSecretDialog({ row, onChanged, onClose }: DialogProps & { row?: Secret }) {
   const apps = useLive("apps").data?.apps ?? [];
   const secrets = useLive("secrets").data;
   const [owner, setOwner] = useState(row?.owner);
@@ -98,7 +100,7 @@ export function SetSecretDialog({ row, onChanged, onClose }: DialogProps & { row
   );
 }
 
-export function RemoveSecretDialog({ row, onChanged, onClose }: DialogProps & { row: SecretRow }) {
+export function RemoveSecretDialog({ row, onChanged, onClose }: DialogProps & { row: Secret }) {
   const { name, owner, apps } = row;
   const perform = async () => {
     await (owner
@@ -109,7 +111,11 @@ export function RemoveSecretDialog({ row, onChanged, onClose }: DialogProps & { 
   return (
     <ActionDialog
       title={owner ? `Remove ${name} from ${owner}?` : `Remove ${name}?`}
-      description="The value cannot be recovered. Running replicas keep it until they restart."
+      description={
+        apps.length > 0
+          ? "Running replicas keep it until they restart. The History tab of an app that has it can bring it back."
+          : "The value cannot be recovered."
+      }
       command={command("secrets", "rm", name, owner && "--app", owner)}
       submitLabel="Remove secret"
       destructive

@@ -1,9 +1,11 @@
 import { Undo2 } from "lucide-react";
-import { useState } from "react";
+import { useEffect, useRef, useState } from "react";
 import { Link } from "wouter";
 
+import { useAction } from "@/api/hooks";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
+import { ProblemAlert } from "@/components/states";
 import { Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Button } from "@/components/ui/button";
@@ -13,23 +15,59 @@ import type { Result } from "@/screens/deploy/run";
 import { Service } from "@/screens/deploy/steps/ComposeSteps";
 import { Warnings } from "@/screens/deploy/steps/parts";
 import { Output, StageIcon } from "@/screens/deploy/steps/RunStep";
+import { forPage } from "@/screens/history/wording";
 import { type Change, dismiss, headline, type Kind } from "@/screens/projects/changes";
-import { rollbackCommand } from "@/screens/projects/RollbackDialog";
+import { type Return, returnCommand, RollbackDialog, startReturn } from "@/screens/projects/RollbackDialog";
 
-const DOING: Record<Kind, string> = { install: "Installing", update: "Updating", rollback: "Rolling back" };
+const DOING: Record<Kind, string> = {
+  install: "Installing",
+  update: "Updating",
+  rollback: "Rolling back",
+  restore: "Restoring",
+  checkpoint: "Taking a checkpoint of",
+  clone: "Cloning",
+  rename: "Renaming",
+};
 
 interface ChangeProps {
-  project: string;
+  name: string;
   change: Change;
 }
 
-/** The progress of an install, an update or a rollback. */
-export function ChangeProgress({ project, change: { kind, job, run } }: ChangeProps) {
+/** The progress of a change of an app or a project, and then its outcome. */
+export function ChangeCard({ name, change }: ChangeProps) {
+  const { result } = change.run;
+  const element = useFocusWhenLost(!result);
+  return (
+    <div ref={element} role="group" aria-label="Progress" tabIndex={-1} className="grid gap-4 outline-none">
+      {!result && <Progress name={name} change={change} />}
+      {result?.outcome === "healthy" && <Success name={name} change={change} result={result} />}
+      {result && result.outcome !== "healthy" && <Failure name={name} change={change} result={result} />}
+    </div>
+  );
+}
+
+/** Focus an element when a change starts or ends, if that has removed the focused button. */
+function useFocusWhenLost(isBusy: boolean) {
+  const element = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    // A dialog that started the change closes in a later task.
+    const timer = setTimeout(() => {
+      if (document.activeElement === document.body) element.current?.focus();
+      else if (isBusy) element.current?.scrollIntoView({ block: "nearest" });
+    });
+    return () => clearTimeout(timer);
+  }, [isBusy]);
+  return element;
+}
+
+function Progress({ name, change: { kind, job, run, original } }: ChangeProps) {
   const [isCancelling, setCancelling] = useState(false);
+  const subject = original ? `${original} to ${name}` : name;
   return (
     <Card>
-      <CardHeader title={`${DOING[kind]} ${project}`} description={`You can close this page; the ${kind} continues.`}>
-        {kind !== "rollback" && (
+      <CardHeader title={`${DOING[kind]} ${subject}`} description={`You can close this page; the ${kind} continues.`}>
+        {(kind === "install" || kind === "update") && (
           <ActionButton
             scope="deploy"
             needsQuorum={false}
@@ -61,39 +99,50 @@ export function ChangeProgress({ project, change: { kind, job, run } }: ChangePr
 
 interface OutcomeProps extends ChangeProps {
   result: Result;
-  onRollBack: (checkpoint: number | undefined) => void;
 }
 
-/** The end of a change, and the way on after a failure. */
-export function ChangeOutcome({ project, change, result, onRollBack }: OutcomeProps) {
-  const { kind, checkpoint, form, run } = change;
-  const title = headline(project, change);
-  if (result.outcome === "healthy") {
-    const undo = kind === "rollback" && checkpoint !== undefined && (
-      <ActionButton scope="admin" variant="outline" size="sm" onClick={() => onRollBack(checkpoint)}>
-        Undo the rollback
-      </ActionButton>
-    );
-    return (
-      <>
-        <Alert tone="success" title={title} action={undo} />
-        <Warnings texts={result.warnings} />
-      </>
-    );
-  }
+/** Return the way back to the state before a change, if it has one. */
+function wayBack(name: string, { kind, checkpoint, keepData }: Change): Return | undefined {
+  if (checkpoint === undefined || !["install", "update", "rollback", "restore"].includes(kind)) return undefined;
+  return { kind: kind === "restore" ? "restore" : "rollback", name, to: checkpoint, keepData };
+}
+
+function Success({ name, change, result }: OutcomeProps) {
+  const back = wayBack(name, change);
+  const undo = useAction((wanted: Return) => startReturn(wanted, change.route));
+  const button = back && (
+    <ActionButton scope="admin" variant="outline" size="sm" busy={undo.busy} onClick={() => void undo.run(back)}>
+      Undo the {change.kind}
+    </ActionButton>
+  );
+  return (
+    <>
+      <Alert tone="success" title={headline(name, change)} action={button}>
+        {back && `Checkpoint ${back.to} has the state from before.`}
+      </Alert>
+      <ProblemAlert error={undo.error} />
+      <Warnings texts={forPage(result.warnings)} />
+    </>
+  );
+}
+
+function Failure({ name, change, result }: OutcomeProps) {
+  const { kind, back, run } = change;
+  const [isReviewing, setReviewing] = useState(false);
+  const undo = wayBack(name, change);
   const isUnknown = result.outcome === "unknown";
   const causes = [result.text, result.error?.detail, result.error?.hint].filter((text): text is string => !!text);
   return (
     <Card>
       <CardContent className="flex flex-col gap-4">
-        <Alert tone={isUnknown ? "warning" : "danger"} title={title}>
+        <Alert tone={isUnknown ? "warning" : "danger"} title={headline(name, change)}>
           {causes.map((text, index) => (
             <p key={index} className="whitespace-pre-wrap">
               <Sentence text={text} />
             </p>
           ))}
         </Alert>
-        <Warnings texts={result.warnings} />
+        <Warnings texts={forPage(result.warnings)} />
         {!!result.services?.length && (
           <ul aria-label="Results" className="space-y-2.5">
             {result.services.map((row) => (
@@ -102,28 +151,31 @@ export function ChangeOutcome({ project, change, result, onRollBack }: OutcomePr
           </ul>
         )}
         <Output label="Output" run={run} />
-        {checkpoint !== undefined && (
+        {undo && (
           <p>
-            Checkpoint {checkpoint} has the code and the data from before this {kind}.
+            Checkpoint {undo.to} has the code and the data from before this {kind}.
           </p>
         )}
         <div className="flex flex-wrap gap-2">
-          {checkpoint !== undefined && (
-            <ActionButton scope="admin" size="sm" onClick={() => onRollBack(checkpoint)}>
-              <Undo2 aria-hidden /> Review the rollback
+          {undo && (
+            <ActionButton scope="admin" size="sm" onClick={() => setReviewing(true)}>
+              <Undo2 aria-hidden /> Review the {kind === "restore" ? "undo" : "rollback"}
             </ActionButton>
           )}
-          {form && !isUnknown && (
+          {back && !isUnknown && (
             <Button asChild size="sm">
-              <Link href={form}>Back to the form</Link>
+              <Link href={back.route}>{back.label}</Link>
             </Button>
           )}
-          <Button variant="outline" size="sm" onClick={() => dismiss(project)}>
+          <Button variant="outline" size="sm" onClick={() => dismiss(name)}>
             Dismiss
           </Button>
         </div>
-        {checkpoint !== undefined && <Command text={rollbackCommand(project, checkpoint)} />}
+        {undo && <Command text={returnCommand(undo)} />}
       </CardContent>
+      {undo && isReviewing && (
+        <RollbackDialog kind={undo.kind} name={name} checkpoint={undo.to} onClose={() => setReviewing(false)} />
+      )}
     </Card>
   );
 }

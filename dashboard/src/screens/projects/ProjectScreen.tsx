@@ -1,5 +1,5 @@
 import { Boxes, Trash2, Undo2 } from "lucide-react";
-import { useEffect, useRef, useState } from "react";
+import { useState } from "react";
 import { Link } from "wouter";
 
 import { ActionButton } from "@/components/actions";
@@ -16,12 +16,13 @@ import { projectOf } from "@/screens/apps/parts";
 import { useInstallation } from "@/screens/catalog/data";
 import { SignInCard } from "@/screens/catalog/SignInCard";
 import { UpdateDialog, UpdateOffer } from "@/screens/catalog/UpdateDialog";
-import { ChangeOutcome, ChangeProgress } from "@/screens/projects/ChangeCard";
-import { dismiss, isRunning, useChanges } from "@/screens/projects/changes";
+import { useHistory } from "@/screens/history/data";
+import { HistoryCard, HistoryNotices } from "@/screens/history/parts";
+import { isRunning, reasonToWait, useShownChange } from "@/screens/projects/changes";
 import { RemoveDialog } from "@/screens/projects/RemoveDialog";
 import { RollbackDialog } from "@/screens/projects/RollbackDialog";
 
-type Question = { about: "update" | "remove" } | { about: "rollback"; checkpoint?: number };
+type Question = "update" | "remove" | "rollback";
 
 /** A compose project, or a program that was installed from the catalog. */
 export function ProjectScreen({ params }: { params: { name: string } }) {
@@ -31,18 +32,16 @@ export function ProjectScreen({ params }: { params: { name: string } }) {
 function Project({ name }: { name: string }) {
   const all = useLive("apps");
   const apps = all.data?.apps.filter((app) => projectOf(app) === name) ?? [];
-  const change = useChanges((changes) => changes.get(name));
-  const result = change?.run.result;
+  const change = useShownChange(name);
   const isBusy = isRunning(change);
   const exists = apps.length > 0;
   const isInstalled = apps.some((app) => app.installation === app.name);
   const { data: installation, error, reload } = useInstallation(isInstalled ? name : undefined, [apps, isBusy]);
   const [question, ask] = useState<Question>();
   const close = () => ask(undefined);
-  const outcome = useFocusWhenLost(isBusy);
-  useEffect(() => () => dismissSuccess(name), [name]);
+  const history = useHistory(exists ? name : undefined, true);
 
-  const blockedBy = isBusy ? `Wait until the ${change?.kind} has ended.` : undefined;
+  const blockedBy = reasonToWait(change);
   return (
     <Page
       title={name}
@@ -56,45 +55,22 @@ function Project({ name }: { name: string }) {
       actions={
         exists && (
           <>
-            <ActionButton
-              scope="admin"
-              variant="outline"
-              blockedBy={blockedBy}
-              onClick={() => ask({ about: "rollback" })}
-            >
+            <ActionButton scope="admin" variant="outline" blockedBy={blockedBy} onClick={() => ask("rollback")}>
               <Undo2 aria-hidden /> Roll back
             </ActionButton>
-            <ActionButton
-              scope="deploy"
-              variant="outline"
-              blockedBy={blockedBy}
-              onClick={() => ask({ about: "remove" })}
-            >
+            <ActionButton scope="deploy" variant="outline" blockedBy={blockedBy} onClick={() => ask("remove")}>
               <Trash2 aria-hidden /> Remove
             </ActionButton>
           </>
         )
       }
     >
-      {change && (
-        <div ref={outcome} role="group" aria-label="Progress" tabIndex={-1} className="grid gap-4 outline-none">
-          {result ? (
-            <ChangeOutcome
-              project={name}
-              change={change}
-              result={result}
-              onRollBack={(checkpoint) => ask({ about: "rollback", checkpoint })}
-            />
-          ) : (
-            <ChangeProgress project={name} change={change} />
-          )}
-        </div>
-      )}
+      <HistoryNotices name={name} change={change} history={history} />
       {!isBusy && <DeploysCard />}
       <ProblemAlert error={error} onRetry={reload} />
       {installation && !isBusy && (
         <>
-          <UpdateOffer installation={installation} onReview={() => ask({ about: "update" })} />
+          <UpdateOffer installation={installation} onReview={() => ask("update")} />
           <SignInCard installation={installation} />
         </>
       )}
@@ -106,32 +82,13 @@ function Project({ name }: { name: string }) {
           </Loadable>
         </Card>
       )}
+      {exists && <HistoryCard history={history} />}
       {exists && <Command text={command(isInstalled ? "catalog" : "projects", "show", name)} />}
-      {question?.about === "update" && <UpdateDialog name={name} onClose={close} />}
-      {question?.about === "rollback" && (
-        <RollbackDialog project={name} checkpoint={question.checkpoint} onClose={close} />
-      )}
-      {question?.about === "remove" && (
-        <RemoveDialog project={name} apps={apps.map((app) => app.name)} onClose={close} />
-      )}
+      {question === "update" && <UpdateDialog name={name} onClose={close} />}
+      {question === "rollback" && <RollbackDialog kind="rollback" name={name} checkpoint={undefined} onClose={close} />}
+      {question === "remove" && <RemoveDialog project={name} apps={apps.map((app) => app.name)} onClose={close} />}
     </Page>
   );
-}
-
-/** A failure stays until it is dismissed, because it has the output and the way back. */
-function dismissSuccess(name: string): void {
-  if (useChanges.getState().get(name)?.run.result?.outcome === "healthy") dismiss(name);
-}
-
-/** Focus an element when a change starts or ends, if that has removed the focused button. */
-function useFocusWhenLost(isBusy: boolean) {
-  const element = useRef<HTMLDivElement>(null);
-  useEffect(() => {
-    // A dialog that started the change closes in a later task.
-    const timer = setTimeout(() => document.activeElement === document.body && element.current?.focus());
-    return () => clearTimeout(timer);
-  }, [isBusy]);
-  return element;
 }
 
 function Missing({ name }: { name: string }) {

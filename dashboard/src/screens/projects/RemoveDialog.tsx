@@ -21,8 +21,8 @@ export function RemoveDialog({ project, apps, onClose }: { project: string; apps
     <ActionDialog
       title={`Remove ${project}?`}
       description={
-        `This removes ${apps.join(", ")}, with all releases and domains. ` +
-        "Volumes and databases are kept, with the secrets and settings, until you purge them under Apps."
+        `This removes ${apps.join(", ")}. You can undo that with Restore, under Apps. ` +
+        "Volumes and databases are kept, with the secrets and settings, until you purge them there."
       }
       command={command("projects", "rm", project)}
       submitLabel="Remove project"

@@ -1,5 +1,6 @@
-/** The installs, updates and rollbacks that this page has started. They outlive the screen, and a sign-out forgets them. */
+/** The changes of whole apps and projects that this page has started. They outlive the screen, and a sign-out forgets them. */
 
+import { useEffect } from "react";
 import { toast } from "sonner";
 import { create } from "zustand";
 
@@ -13,7 +14,7 @@ import { onScopeLost } from "@/session/session";
 import { navigate } from "@/shell/route";
 import type { ProjectLine } from "@sdk/schema";
 
-export type Kind = "install" | "update" | "rollback";
+export type Kind = "install" | "update" | "rollback" | "restore" | "checkpoint" | "clone" | "rename";
 
 export interface Change {
   kind: Kind;
@@ -22,33 +23,76 @@ export interface Change {
   run: Run;
   /** The checkpoint that has the state before this change, if the last line names one. */
   checkpoint?: number;
-  /** The route of the form that started it. */
-  form?: string;
+  /** Whether a return to that checkpoint should keep the data, because this change replaced none. */
+  keepData?: boolean;
+  /** The route of a screen that shows it. */
+  route: string;
+  /** Where to go after a failure. */
+  back?: { label: string; route: string };
+  /** The name from which it is cloned or renamed. */
+  original?: string;
 }
 
 /** Sends the request. The options must reach `api.POST`. */
-type Send = (options: {
+export type Send = (options: {
   parseAs: "stream";
   signal: AbortSignal;
   headers: Record<string, string>;
 }) => Parameters<typeof lines>[0];
 
-const DONE: Record<Kind, string> = { install: "installed", update: "updated", rollback: "rolled back" };
+const DONE: Record<Kind, string> = {
+  install: "installed",
+  update: "updated",
+  rollback: "rolled back",
+  restore: "restored",
+  checkpoint: "saved",
+  clone: "cloned",
+  rename: "renamed",
+};
 
-/** The latest change of each project. */
+/** The latest change of each app or project. */
 export const useChanges = create<ReadonlyMap<string, Change>>(() => new Map());
 let signIn = new AbortController();
+/** The name whose change the open screen shows. */
+let shown: string | undefined;
 
 export function isRunning(change: Change | undefined): boolean {
   return change !== undefined && !change.run.result;
 }
 
+/** Return why another change cannot start now, or undefined if it can. */
+export function reasonToWait(change: Change | undefined): string | undefined {
+  return isRunning(change) ? `Wait until the ${change?.kind} has ended.` : undefined;
+}
+
+/** Return the screen with the history of an app or a project that consists of `apps`. */
+export function routeOf(name: string, apps: string[]): string {
+  return apps.includes(name) ? `/apps/${name}/history` : projectRoute(name);
+}
+
+/** Return the change for a screen to show. Leaving it forgets a success; a failure stays, because it has the way back. */
+export function useShownChange(name: string): Change | undefined {
+  useEffect(() => {
+    shown = name;
+    return () => {
+      shown = undefined;
+      if (useChanges.getState().get(name)?.run.result?.outcome === "healthy") dismiss(name);
+    };
+  }, [name]);
+  return useChanges((changes) => changes.get(name));
+}
+
 /** Describe the outcome of a change that has ended. */
-export function headline(project: string, { kind, run }: Change): string {
-  if (run.result?.outcome === "healthy") return `${project} is ${DONE[kind]}`;
-  if (run.result?.outcome === "unknown") return `The outcome of the ${kind} of ${project} is not known`;
-  const isCancelled = run.result?.error?.code === "deploy.cancelled";
-  return `The ${kind} of ${project} ${isCancelled ? "was cancelled" : "failed"}`;
+export function headline(project: string, { kind, run, checkpoint, original }: Change): string {
+  const outcome = run.result?.outcome;
+  if (kind === "checkpoint" && checkpoint !== undefined) {
+    return `Checkpoint ${checkpoint} of ${project} is ${outcome === "healthy" ? "saved" : "incomplete"}`;
+  }
+  if (outcome === "healthy")
+    return original ? `${original} is ${DONE[kind]} to ${project}` : `${project} is ${DONE[kind]}`;
+  const subject = `${kind} of ${original ?? project}`;
+  if (outcome === "unknown") return `The outcome of the ${subject} is not known`;
+  return `The ${subject} ${run.result?.error?.code === "deploy.cancelled" ? "was cancelled" : "failed"}`;
 }
 
 /** Forget a change that has ended. */
@@ -60,7 +104,11 @@ export function dismiss(project: string): void {
  * Start a change, and follow it in the background. Resolves once the node has accepted the request, and rejects with
  * the node's refusal, so that a form can show it.
  */
-export function startChange(project: string, about: Pick<Change, "kind" | "form">, send: Send): Promise<void> {
+export function startChange(
+  project: string,
+  about: Pick<Change, "kind" | "route" | "back" | "original">,
+  send: Send,
+): Promise<void> {
   const { signal } = signIn;
   let change: Change = { ...about, job: newJobId(), run: { ...NEW_RUN, stage: "rollout", status: "starting" } };
   let isAccepted = false;
@@ -75,7 +123,7 @@ export function startChange(project: string, about: Pick<Change, "kind" | "form"
       report({});
       accept();
       for await (const line of lines<ProjectLine>(Promise.resolve({ data }))) {
-        report({ run: withProjectLine(change.run, line), checkpoint: checkpointOf(line) });
+        report({ run: withProjectLine(change.run, line), checkpoint: line.checkpoint, keepData: line.keep_data });
       }
       if (!change.run.result) throw localError("interrupted", "the connection to the node was lost");
     };
@@ -92,12 +140,6 @@ function newJobId(): string {
   return crypto.getRandomValues(new Uint8Array(6)).toHex();
 }
 
-/** The line has the way back only as a command. */
-function checkpointOf(line: ProjectLine): number | undefined {
-  const number = line.rollback?.match(/ --to (\d+)/)?.[1];
-  return number === undefined ? undefined : Number(number);
-}
-
 function resultOfFailure(kind: Kind, failure: unknown) {
   const error = asApiError(failure);
   if (!isLost(error)) return resultOf("error", error.message, { error });
@@ -106,10 +148,9 @@ function resultOfFailure(kind: Kind, failure: unknown) {
 
 /** Report the end to a user who has gone to another screen. */
 function announce(project: string, change: Change): void {
-  const route = projectRoute(project);
-  if (location.hash === `#${route}`) return;
+  if (shown === project) return;
   const show = change.run.result?.outcome === "healthy" ? toast.success : toast.error;
-  show(headline(project, change), { action: { label: "Show", onClick: () => navigate(route) } });
+  show(headline(project, change), { action: { label: "Show", onClick: () => navigate(change.route) } });
 }
 
 onScopeLost("deploy", () => {

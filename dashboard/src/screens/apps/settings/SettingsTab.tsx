@@ -29,7 +29,7 @@ export function SettingsTab({ app }: { app: App }) {
       <CronEditor editor={editor} />
       <Details app={app} />
       <Card className="border-danger/40">
-        <CardHeader title="Remove this app" description="Stop all of its replicas and delete its releases.">
+        <CardHeader title="Remove this app" description="Stop all of its replicas. You can restore it under Apps.">
           <ActionButton scope="deploy" variant="destructive" size="sm" onClick={() => setRemoving(true)}>
             <Trash2 /> Remove app
           </ActionButton>
@@ -104,8 +104,8 @@ function RemoveDialog({ app, onClose }: { app: App; onClose: () => void }) {
     <ActionDialog
       title={`Remove ${name}?`}
       description={
-        "Its replicas stop, and its releases and domains are deleted. If it has data, that stays with its secrets " +
-        "and settings until you purge it under Apps." +
+        "Its replicas stop, and its domains are released. You can undo that with Restore, under Apps. If it has " +
+        "data, that stays with its secrets and settings until you purge it there." +
         (app.used_by.length ? ` It is used by ${app.used_by.join(", ")}.` : "")
       }
       command={command("apps", "remove", name)}

@@ -69,7 +69,7 @@ export function Editor({ editor, catalog }: { editor: EditorRef; catalog: Catalo
       {question && (
         <ActionDialog
           title={`Run ${plural(question.found.length, "destructive statement")}?`}
-          description={`What is removed from the database ${catalog.database} can be restored only from a backup.`}
+          description={`What is removed or overwritten in the database ${catalog.database} comes back only from its history or a backup.`}
           command={cli}
           submitLabel="Run anyway"
           destructive

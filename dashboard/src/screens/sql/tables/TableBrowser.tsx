@@ -139,18 +139,14 @@ function Rows({ table, target }: { table: Table; target: Target }) {
           stem={isFiltered ? `${table.name}-filtered` : table.name}
           read={() => readTable(selectAll(table, view), target)}
         />
-        <Button
-          variant="outline"
-          size="icon"
-          aria-label="Previous page"
-          className="ml-auto"
-          {...turn(-PAGE_ROWS, view.offset > 0)}
-        >
-          <ChevronLeft />
-        </Button>
-        <Button variant="outline" size="icon" aria-label="Next page" {...turn(PAGE_ROWS, !!page.data?.hasMore)}>
-          <ChevronRight />
-        </Button>
+        <div className="ml-auto flex gap-2">
+          <Button variant="outline" size="icon" aria-label="Previous page" {...turn(-PAGE_ROWS, view.offset > 0)}>
+            <ChevronLeft />
+          </Button>
+          <Button variant="outline" size="icon" aria-label="Next page" {...turn(PAGE_ROWS, !!page.data?.hasMore)}>
+            <ChevronRight />
+          </Button>
+        </div>
       </div>
       <Command text={statementCommand(selectPage(table, view), target)} className="mx-2 mb-2" />
       {isAddingKey && <KeyDialog table={table} target={target} onClose={() => setAddingKey(false)} />}

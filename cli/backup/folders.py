@@ -9,9 +9,9 @@ from pathlib import Path
 from cli import output
 from cli.providers import prompts
 from daemon.backup.own_folders import refuse_node_folder
+from daemon.disk.target import absent_disk
 from daemon.disk.walk import mount_table
 from mesh.errors import FailedError, MissingError
-from scheduler.shares.table import disks_of
 
 
 def prepare_for_create(options: argparse.Namespace, home: Path) -> None:
@@ -30,8 +30,8 @@ def offer_to_create(folder: Path, home: Path) -> None:
     """Create a missing folder if the user agrees. A script is never asked: its disk may just not be mounted."""
     real, missing = Path(os.path.realpath(folder)), f"folder {folder} does not exist"
     mounts = mount_table()
-    if absent := [disk for disk in disks_of(str(real)) if disk not in mounts]:
-        raise MissingError(missing, why=f"no disk is mounted at {absent[0]}", hint="mount it first")
+    if absent := absent_disk(real, mounts):
+        raise MissingError(missing, why=f"no disk is mounted at {absent}", hint="mount it first")
     refusal = MissingError(missing, hint="mount its disk, or create the folder")
     if not prompts.can_ask():
         raise refusal

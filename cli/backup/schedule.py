@@ -126,7 +126,7 @@ def change(options: argparse.Namespace) -> int:
     client, request = client_of(options), _times_and_retention(options)
     if all(value is None for value in request.values()):
         raise UsageError("nothing to change", hint="add --every, --cron, --timezone or --keep")
-    retention = {name: request[name] for name in RETENTION if request[name] is not None}
+    retention: dict[str, int] = {name: request[name] for name in RETENTION if request[name] is not None}
     schedule = client.get(PATH)["schedule"]
     if schedule and not options.yes and any(count < schedule[name] for name, count in retention.items()):
         _confirm_retention(client.call("GET", f"{PATH}/archives", query=retention, timeout=LIST_S))

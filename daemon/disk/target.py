@@ -45,6 +45,11 @@ def check_source(home: Home, path: Path) -> None:
             refuse(path, f"a file system is mounted at {mounts[0]}", "stop the node, and move those files off it")
 
 
+def absent_disk(path: Path, mounts: dict[str, str]) -> str:
+    """Return a mount point above a path at which /etc/fstab expects a disk that is not mounted, or ""."""
+    return next((disk for disk in disks_of(str(path)) if disk not in mounts), "")
+
+
 def check_place(home: Home, path: Path) -> None:
     """Refuse a path that apps could read, that lies in other data of a node, or that is not on a disk of its own."""
     if not str(path).isprintable():
@@ -59,8 +64,8 @@ def check_place(home: Home, path: Path) -> None:
         if path.is_relative_to(share.path) or Path(share.path).is_relative_to(path):
             refuse(path, f"apps could read it through the shared folder {share.path}", "choose a folder outside it")
     mounts = mount_table()
-    if absent := [disk for disk in disks_of(str(path)) if disk not in mounts]:
-        refuse(path, f"no disk is mounted at {absent[0]}", "mount it first")
+    if absent := absent_disk(path, mounts):
+        refuse(path, f"no disk is mounted at {absent}", "mount it first")
     if not path.parent.is_dir():
         refuse(path, f"{path.parent} is not a directory", "mount the disk, or create that directory")
     mount, home_mount = _mount_of(path, mounts), _mount_of(home.root.resolve(), mounts)

@@ -67,7 +67,7 @@ class SnapshotReader:
         if not path:
             return TOP
         page = await self.list_page(path, limit=0)
-        return page and page.entry
+        return None if page is None else page.entry
 
     async def list_page(self, path: str, offset: int = 0, limit: int = PAGE_ENTRIES) -> Page | None:
         """List a folder in the order of its names, or describe anything else. Return None if the path is missing."""

@@ -144,7 +144,7 @@ def test_a_missing_folder_is_created_only_after_a_yes(home, location, incrementa
 
 def test_no_folder_is_created_where_fstab_expects_a_disk(home, monkeypatch):
     type_at_terminal(monkeypatch, "y\n")
-    monkeypatch.setattr(folders, "disks_of", lambda path: (str(home.parent / "usb"),))
+    monkeypatch.setattr("daemon.disk.target.disks_of", lambda path: (str(home.parent / "usb"),))
     with pytest.raises(MissingError, match="no disk is mounted at"):
         prepare(home, "usb/backups/")
     assert not Path("usb/backups").exists()

@@ -198,14 +198,15 @@ function useDownload() {
     const tooLarge = localError("page", `${fileName} has over ${formatBytes(DOWNLOAD_BYTES_MAX)}`, { hint });
     if (sizeBytes > DOWNLOAD_BYTES_MAX) throw tooLarge;
     const { signal } = (running.current = new AbortController());
-    const [parts, params] = [[] as Blob[], { path: { app }, query }];
+    const params = { path: { app }, query };
+    const parts: Blob[] = [];
     let total = 0;
     setReceived(0);
     const stream = await call(api.GET("/v1/volumes/{app}/files/content", { params, signal, parseAs: "stream" }));
     for await (const chunk of stream ? chunksOf(stream) : []) {
       total += chunk.length;
       if (total > DOWNLOAD_BYTES_MAX) throw tooLarge;
-      parts.push(new Blob([chunk as Uint8Array<ArrayBuffer>]));
+      parts.push(new Blob([chunk]));
       setReceived(total);
     }
     saveFile(fileName, parts);

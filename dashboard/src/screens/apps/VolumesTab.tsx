@@ -63,6 +63,7 @@ const REASONS: Record<VolumeSnapshot["reason"], string> = {
   move: "For a move",
   backup: "For a backup",
   change: "After a change",
+  checkpoint: "For a checkpoint",
 };
 
 export function VolumesTab({ app: { name, volumes } }: { app: App }) {

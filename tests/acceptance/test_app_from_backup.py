@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import signal
 import threading
 import time
 from contextlib import contextmanager
@@ -11,9 +12,12 @@ from contextlib import contextmanager
 import pytest
 
 from bench.meshes import scratch
-from tests.e2e.cluster import cluster
-from tests.e2e.ledger_app import LedgerApp, succeeded
+from daemon.backup.archiving.archive import Entry, Reader, Writer
+from daemon.backup.archiving.encryption import ArchiveKey
+from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.ledger_app import SERVER, LedgerApp, succeeded
 from tests.tools.backup_homes import PASSPHRASE
+from tests.tools.package_cache import package_cache
 from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.restic import require_restic
 from tests.tools.schema_check import misfits_printed
@@ -158,3 +162,103 @@ def test_a_purged_app_comes_back_and_keep_data_changes_only_the_release(node, tm
     assert (app.version(), app.entries()) == ("1", ["a", "big", "c"])
     restore(app, "--from", backup)
     assert app.entries() == ["a", "big"]
+
+
+def rewritten(archive, target, change):
+    """Write a copy of an archive. `change` returns each entry, another in its place, or None."""
+    with archive.open("rb") as source, target.open("wb") as file:
+        reader = Reader(source, lambda: PASSPHRASE)
+        writer = Writer(file.write, ArchiveKey.new(PASSPHRASE), reader.manifest)
+        for entry in filter(None, map(change, reader.entries())):
+            writer.add(entry.section, entry.kind, entry.header, [entry.body.read()])
+        writer.finish(reader.summary)
+    return str(target)
+
+
+def test_an_incomplete_or_damaged_backup_starts_nothing(node, stranger, tmp_path):
+    def lose_volume(entry):
+        header = entry.header | {"why": "its node was down"}
+        return Entry("volumes", "missing-volume", header, io.BytesIO()) if entry.kind == "volume" else entry
+
+    app, moved = LedgerApp(node, "notes"), LedgerApp(stranger, "notes")
+    app.deploy(tmp_path / "notes", "only in this test")
+    app.run("backup", "create", str(archive := tmp_path / "whole.fcbackup"))
+    (cut := tmp_path / "cut.fcbackup").write_bytes(archive.read_bytes()[:-10])
+    no_source = rewritten(archive, tmp_path / "a.fcbackup", lambda entry: None if entry.kind == "bundle" else entry)
+    no_volume = rewritten(archive, tmp_path / "b.fcbackup", lose_volume)
+
+    assert "truncated" in stranger.run("apps", "restore", "notes", "--yes", "--from", str(cut)).err
+    assert "lacks the source of notes" in stranger.run("apps", "restore", "notes", "--yes", "--from", no_source).err
+    assert "no app or project" in stranger.run("apps", "history", "notes").err
+    for name, words in (("notes", ["restore", "notes", "--yes"]), ("notes-2", ["clone", "notes", "notes-2"])):
+        assert "lacks the volume notes/data (its node was down)" in moved.run("apps", *words, "--from", no_volume).err
+        assert stranger.client.get(f"/v1/apps/{name}")["stopped"]
+
+
+def test_a_restore_from_s3_survives_an_interrupt_and_the_death_of_its_node(node, stranger, tmp_path):
+    def begin_until(text):
+        command = stranger.begin("apps", "restore", "crm", "--yes", "--json", *source)
+        assert any(text in line for line in command.stdout), command.stderr.read()
+        return command
+
+    key = node.run("storage", "keys", "create", "--bucket", "backups", "--json").json
+    (secret := tmp_path / "secret").write_text(key["secret_access_key"])
+    flags = ["--endpoint", key["endpoint"], "--access-key-id", key["access_key_id"], "--secret-file", str(secret)]
+    app, source = LedgerApp(stranger, "crm"), ["--from", "s3://backups/home/", *flags]
+    app.deploy(tmp_path / "crm", "1")
+    app.add("a")
+    app.run("backup", "create", "s3://backups/home/", *flags)
+    app.deploy(tmp_path / "crm", "2")
+    app.add("b")
+
+    with begin_until("copying the volume"):
+        stranger.kill_daemon()
+    succeeded(stranger.up())
+    undo = restore(app, *source)["rollback"].split()[4:]
+    assert (app.version(), app.entries()) == ("1", ["a"])
+    restore(app, *undo)
+    assert (app.version(), app.entries()) == ("2", ["a", "b"])
+
+    with begin_until("stopping") as command:
+        command.send_signal(signal.SIGINT)
+        command.communicate()
+    wait_until(
+        "the restore has ended", lambda: stranger.run("apps", "exec", "crm", "--", "cat", "VERSION").out == "1", 300
+    )
+    assert app.entries() == ["a"]
+
+
+PING = """\
+import os, socket, sys
+from urllib.parse import urlsplit
+url = urlsplit(os.environ["REDIS_URL"])
+server = socket.create_connection((url.hostname, url.port))
+server.sendall(f"AUTH {url.password}\\r\\n{sys.argv[1]}\\r\\nSAVE\\r\\nQUIT\\r\\n".encode())
+print(server.makefile().read())
+"""
+
+
+def test_an_app_comes_back_with_its_processes_and_its_redis(tmp_path):
+    def ask(app, command):
+        return succeeded(node.run("apps", "exec", app, "--", "python3", "ping.py", command)).out
+
+    (shop := tmp_path / "shop").mkdir()
+    (shop / "server.py").write_text(SERVER)
+    (shop / "ping.py").write_text(PING)
+    (shop / "app.yaml").write_text("name: shop\ncommand: exec python3 server.py\nprocesses: {worker: sleep infinity}")
+    require_restic()
+    with scratch() as folder, package_cache() as cache, cluster(folder) as mesh:
+        mesh.environment |= cache.environment | {"FREECLOUD_BACKUP_PASSPHRASE": PASSPHRASE}
+        (node,) = mesh.start(1)
+        succeeded(node.run("deploy", str(shop), "--redis"))
+        ask("shop", "SET bird heron")
+        backup = back_up(node, tmp_path / "backups")
+        succeeded(node.run("apps", "remove", "shop"))
+        succeeded(node.run("apps", "purge", "shop", "--yes"))
+
+        restored = restore(LedgerApp(node, "shop"), "--from", backup)
+        states = {each["app"]: each["state"] for each in restored["services"]}
+        assert states == dict.fromkeys(("shop", "shop-redis", "shop-worker"), "healthy")
+        assert "heron" in ask("shop-worker", "GET bird")
+        succeeded(node.run("apps", "clone", "shop-worker", "trial", "--from", backup))
+        assert "heron" in ask("trial", "GETDEL bird") and "heron" in ask("shop", "GET bird")

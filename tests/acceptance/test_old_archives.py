@@ -30,6 +30,7 @@ from tests.tools import (
     image_homes,
     owner_homes,
     package_homes,
+    postgres_homes,
     s3_homes,
     sql_homes,
     volume_homes,
@@ -164,6 +165,39 @@ def restore_and_check(node: Daemon, source: Path, fixture: Path) -> None:
 @pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
 def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
     restore_and_check(node, fixture, fixture)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
+def test_single_apps_of_an_archive_are_restored(node: Daemon, fixture: Path) -> None:
+    def restore(name: str) -> None:
+        words = "apps", "restore", name, "--from", str(fixture), "--yes"
+        worked(freecloud(*words, home=node.home, extra=node.environment, timeout=600))
+
+    level = homes.level_of(fixture)
+    restore(APP)
+    values = run(node, "apps", "exec", APP, "--", "printenv", *archives.SECRETS).split()
+    assert values == list(archives.SECRETS.values())
+    if level >= package_homes.PACKAGES_LEVEL:
+        restore(package_homes.APP)
+        package_homes.check_packages(node)
+    if level >= volume_homes.VOLUMES_LEVEL:
+        restore(volume_homes.APP)
+        assert volume_homes.exported_note(node) == b"later\n"
+    if level >= POSTGRES_LEVEL:
+        restore(postgres_homes.APP)
+        check_records(node)
+        query = "SELECT place::text || current_setting('timezone') FROM places"
+        assert "[1,2]Asia/Tokyo" in run(node, "db", "query", query, "--database", postgres_homes.APP)
+    if level >= image_homes.CONTAINERS_LEVEL:
+        restore(image_homes.APP)
+        assert [each["state"] for each in node.client.get("/v1/images")["images"]] == ["in-use"]
+    if level >= owner_homes.OWNER_LEVEL:
+        restore(owner_homes.APP)
+        restore(f"{owner_homes.PROGRAM}-clock")
+        owner_homes.check_catalog(node, has_checkpoint=False)
+        assert {each["name"] for each in node.client.get("/v1/apps")["apps"]} >= set(owner_homes.APPS)
+    assert not node.client.get("/v1/domains")["domains"]
 
 
 @pytest.fixture

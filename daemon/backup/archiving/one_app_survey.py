@@ -118,6 +118,7 @@ class Survey:
     def describe(self, group: str, members: dict[str, Manifest]) -> dict[str, Any]:
         """Return what the backup has of a group, in the format of `daemon.deploys.checkpoints.backup_copies`."""
         listed = {name for each in members.values() for name in each.secrets if ":" not in name}
+        listed |= {each.guard.password for each in members.values()}
         listed |= {RECORD_PREFIX + group, UNCONFIRMED_PREFIX + group}
         own = {name for name in self.secrets if name.startswith(APP_SECRETS) and name.split(":")[1] in members}
         engines = {each.engine for each in members.values()}

@@ -89,6 +89,7 @@ def state_in(state: LedgerState, described: Fields) -> GroupState:
         variables = release_variables(name, manifest.secrets, values)
         apps[name] = AppState(release, variables, domains, kept["is_released"], kept.get("completed") or 0)
     listed = {name for app in apps.values() for name in shared_secrets_of(app.manifest)}
+    listed |= {app.manifest.guard.password for app in apps.values()}
     shared = {name: values[name].decode() for name in sorted(listed & values.keys())}
     record = values.get(RECORD_PREFIX + described["group"])
     return GroupState(apps, shared, ProjectRecord() if record is None else decode_record(described["group"], record))

@@ -122,7 +122,8 @@ async def _add_creation(
     if request.is_rename:  # it takes the place of the original, with the same access and the same shared data
         created = Creation(Return(saved.release, saved.manifest, []), saved.secrets, [], [])
     else:
-        created = await plan_creation(services, request.group, saved, plan.target, history, restored)
+        shared = plan.state.shared_secrets
+        created = await plan_creation(services, request.group, saved, plan.target, history, restored, shared)
     await _check_images(services, plan, created.planned.release)
     plan.returns[app], plan.secrets[app], plan.domains[app] = created.planned, created.secrets, created.domains
     document["warnings"] += [f"{app}: {text}" for text in created.warnings]

@@ -5,7 +5,7 @@ No restore widens access: an app keeps the access rules that it has, or those th
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
 from consensus.ledger.features.domains import AddDomain
@@ -79,8 +79,13 @@ async def plan_creation(
     target: Checkpoint,
     history: Sequence[Checkpoint],
     restored: Restored,
+    shared_secrets: Container[str],
 ) -> Creation:
-    """Combine a saved app with the access rules that it had at its removal, and with the data that stayed."""
+    """Combine a saved app with the access rules that it had at its removal, and with the data that stayed.
+
+    Args:
+        shared_secrets: Those of the mesh that the checkpoint has.
+    """
     state, name, earlier = services.ledger.state, saved.release.app, saved.manifest
     removal = next((each for each in reversed(history) if each.reason == "removal" and name in each.apps), None)
     removed = None if removal is None else await read_state(services, group, removal)
@@ -96,11 +101,10 @@ async def plan_creation(
     manifest = without_ports(manifest, [port for port in published(manifest) if state.ports.check_claim(name, [port])])
     planned = Return(saved.release, rollbacks.with_stored(earlier, manifest), rollbacks.kept_keys(earlier, manifest))
     check_shared_data(state, planned.manifest)
-    if manifest.guard.password and manifest.guard.password not in state.secrets:
-        why = f"the secret {manifest.guard.password}, which is the password of its visitors, is not set"
-        raise MissingError(
-            f"cannot restore {name}", why=why, hint=f"run `freecloud secrets set {manifest.guard.password}`"
-        )
+    password = manifest.guard.password
+    if password and password not in state.secrets and not (target.backup and password in shared_secrets):
+        why = f"the secret {password}, which is the password of its visitors, is not set"
+        raise MissingError(f"cannot restore {name}", why=why, hint=f"run `freecloud secrets set {password}`")
     warnings = [*kept_warnings(planned), *(f"the domain {each} has another use now" for each in taken)]
     if last is None and target.backup and planned.kept:
         command = f"freecloud apps unset {name} {' '.join(planned.kept)}"

@@ -86,7 +86,7 @@ async def test_a_damaged_upload_of_files_is_refused(content, cause):
 async def test_a_bucket_gets_exactly_the_uploaded_files(tmp_path, monkeypatch, saved):
     monkeypatch.setattr(imported_files, "KEYS_MAX", 2)
     files, ledger, _ = fake_files(tmp_path, inline=True)
-    await files.make_bucket(BUCKET, None, deadline=1)
+    await files.make_bucket(BUCKET, 0, deadline=1)
     for key in "bcdfg":
         await files.put(BUCKET, key, streamed(b"b" if key == "b" else b"newer"), Upload("text/plain"), change_s=1)
     content = await upload(encoded(*(version(key, key.encode()) for key in saved)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import shlex
 import signal
 import threading
 import time
@@ -137,7 +138,7 @@ def test_an_app_of_another_mesh_comes_back_private_with_its_secrets(node, strang
     (advice,) = restore(moved, "--from", backup)["warnings"]
     assert (moved.entries(), moved.shell("echo $OWN $SHARED")) == (["a"], "mine both\n")
     assert f"{name}.example.com" not in moved.run("domains", "list").out
-    moved.run(*advice.split("`")[1].split()[1:])
+    moved.run(*shlex.split(advice.split("`")[1])[1:])
     assert f"{name}.example.com" in moved.run("domains", "list").out
 
 

@@ -5,6 +5,7 @@ No restore widens access: an app keeps the access rules that it has, or those th
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
@@ -34,6 +35,7 @@ from scheduler.manifest import rollbacks
 from scheduler.manifest.app_secrets import APP_SECRETS, with_app_secrets
 from scheduler.manifest.manifest import Manifest, encode_manifest
 from scheduler.manifest.published import published, without_ports
+from scheduler.manifest.settings import settings_of
 from scheduler.planning.rollbacks import Restored, Return, check_return, plan_return, with_data_of
 from scheduler.service import PUSH_S
 from scheduler.shared_data import check_shared_data
@@ -105,10 +107,8 @@ async def plan_creation(
     if password and password not in state.secrets and not (target.backup and password in shared_secrets):
         why = f"the secret {password}, which is the password of its visitors, is not set"
         raise MissingError(f"cannot restore {name}", why=why, hint=f"run `freecloud secrets set {password}`")
-    warnings = [*kept_warnings(planned), *(f"the domain {each} has another use now" for each in taken)]
-    if last is None and target.backup and planned.kept:
-        command = f"freecloud apps unset {name} {' '.join(planned.kept)}"
-        warnings = [f"it is new to this mesh, and so comes back private; `{command}` opens it as its app.yaml says"]
+    warnings = _closed_warnings(earlier, planned) if last is None and target.backup else kept_warnings(planned)
+    warnings += [f"the domain {each} has another use now" for each in taken]
     if missing := [each for each in saved.domains if each not in domains and target.reason == "copy"]:
         warnings.append(f"it had the domains {', '.join(missing)}; `freecloud domains add` gives them back")
     return Creation(planned, secrets, [each for each in domains if each not in taken], warnings)
@@ -117,6 +117,17 @@ async def plan_creation(
 def _closed(manifest: Manifest) -> Manifest:
     """Return the access rules for an app whose last ones are unknown: no domain, gateway or published port."""
     return without_ports(replace(manifest, public=False, domains=()), published(manifest))
+
+
+def _closed_warnings(earlier: Manifest, planned: Return) -> list[str]:
+    """Say how to open an app that is new to this mesh as it was in its backup."""
+    values = settings_of(earlier)
+    closed = [key for key in planned.kept if key in ("public", "domains", "publish") and key in values]
+    warnings = kept_warnings(replace(planned, kept=[key for key in planned.kept if key not in closed]))
+    if closed:
+        command = shlex.join(["freecloud", "apps", "set", earlier.name, *(f"{key}={values[key]}" for key in closed)])
+        warnings.append(f"it is new to this mesh, and so comes back private; `{command}` opens it as it was")
+    return warnings
 
 
 def _is_taken(state: LedgerState, domain: str, app: str) -> bool:

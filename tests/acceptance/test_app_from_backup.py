@@ -188,7 +188,7 @@ def test_an_incomplete_or_damaged_backup_starts_nothing(node, stranger, tmp_path
     no_source = rewritten(archive, tmp_path / "a.fcbackup", lambda entry: None if entry.kind == "bundle" else entry)
     no_volume = rewritten(archive, tmp_path / "b.fcbackup", lose_volume)
 
-    assert "truncated" in stranger.run("apps", "restore", "notes", "--yes", "--from", str(cut)).err
+    assert "it ends after" in stranger.run("apps", "restore", "notes", "--yes", "--from", str(cut)).err
     assert "lacks the source of notes" in stranger.run("apps", "restore", "notes", "--yes", "--from", no_source).err
     assert "no app or project" in stranger.run("apps", "history", "notes").err
     for name, words in (("notes", ["restore", "notes", "--yes"]), ("notes-2", ["clone", "notes", "notes-2"])):
@@ -246,12 +246,14 @@ def test_an_app_comes_back_with_its_processes_and_its_redis(tmp_path):
     (shop := tmp_path / "shop").mkdir()
     (shop / "server.py").write_text(SERVER)
     (shop / "ping.py").write_text(PING)
-    (shop / "app.yaml").write_text("name: shop\ncommand: exec python3 server.py\nprocesses: {worker: sleep infinity}")
+    (shop / "app.yaml").write_text(
+        "name: shop\ncommand: exec python3 server.py\nredis: true\nprocesses: {worker: sleep 999999}"
+    )
     require_restic()
     with scratch() as folder, package_cache() as cache, cluster(folder) as mesh:
         mesh.environment |= cache.environment | {"FREECLOUD_BACKUP_PASSPHRASE": PASSPHRASE}
         (node,) = mesh.start(1)
-        succeeded(node.run("deploy", str(shop), "--redis"))
+        succeeded(node.run("deploy", str(shop)))
         ask("shop", "SET bird heron")
         backup = back_up(node, tmp_path / "backups")
         succeeded(node.run("apps", "remove", "shop"))

@@ -8,6 +8,7 @@ from daemon.api.backup.backup import require_local
 from daemon.api.operations import Call
 from daemon.apps.projects.checkpoints import Checkpoint
 from daemon.apps.volumes.repositories import BUCKET as VOLUMES_BUCKET
+from daemon.base.padding import unpadded
 from daemon.deploys.checkpoints.backup_copies import DESCRIPTION, END
 from daemon.deploys.checkpoints.backup_uploads import begin_upload, discard_upload, store_part
 from daemon.deploys.checkpoints.history import BUCKET
@@ -59,7 +60,9 @@ async def take_part(call: Call) -> AppImport:
         raise UsageError("parameter 'size_bytes' must be a number of bytes")
     services, bucket = call.services, VOLUMES_BUCKET if part.startswith("volume/") else BUCKET
     await check_room(services, services.chunks, services.files, int(size), bucket)
-    pieces = _lines(call.request.stream()) if part == END else call.request.stream()
+    pieces = unpadded(call.request.stream())
+    if part == END:
+        pieces = _lines(pieces)
     copy = await store_part(services, call.path("name"), call.path("upload"), part, int(size), pieces)
     return _document(copy.state, copy)
 

@@ -10,6 +10,8 @@ uploads the parts that the node asks for:
     image/DIGEST      sent through the routes of a whole restore
     source/HASH       likewise
     end               the package locks, one line of JSON each; always last
+
+A part's body is framed by `daemon.base.padding`, because much of the archive may lie between two of its entries.
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ from daemon.backup.archiving.locations import Location
 from daemon.backup.archiving.one_app_survey import Survey
 from daemon.backup.archiving.sections import Context
 from daemon.backup.archiving.volumes_format import BLOCK_BYTES, tar_of, verified
+from daemon.base.padding import padded
 from daemon.base.sizes import format_size
 from daemon.client import segment
 from daemon.sql.dump.record_stream import record_line
@@ -126,7 +129,7 @@ class ImportedApp:
             self._context.progress(f"uploading {part.replace('/', ' ', 1)}: {format_size(sent_bytes)}")
 
         path = f"{self._path}?{urlencode({'part': part, 'size_bytes': size_bytes})}"
-        self.client.send_file("PUT", path, io.BufferedReader(IteratorReader(pieces)), on_sent=show)
+        self.client.send_file("PUT", path, io.BufferedReader(IteratorReader(padded(pieces))), on_sent=show)
 
 
 class _Entries:
@@ -156,6 +159,13 @@ def _blocks(body: BinaryIO) -> Iterator[bytes]:
     return iter(lambda: body.read(BLOCK_BYTES), b"")
 
 
+def _skipped(entry: Entry) -> Iterator[bytes]:
+    """Read an entry that is not wanted, and yield empty pieces meanwhile."""
+    yield b""
+    for _ in _blocks(entry.body):
+        yield b""
+
+
 def _dump(entries: _Entries, ordinal: int) -> Iterator[bytes]:
     entry = entries.at(ordinal)
     yield from _blocks(verified(entry.body, f"the database {entry.header['name']}"))
@@ -167,7 +177,8 @@ def _volume(entries: _Entries, ordinal: int) -> Iterator[bytes]:
 
 def _compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
     compressor = zstandard.ZstdCompressor(level=1, write_checksum=True).compressobj()
-    yield from map(compressor.compress, pieces)
+    for piece in pieces:
+        yield piece and compressor.compress(piece)
     yield compressor.flush()
 
 
@@ -178,6 +189,8 @@ def app_records(entries: Iterable[tuple[int, Entry]], apps: Collection[str]) -> 
         header = entry.header
         if entry.kind != "rows" or header["owner"] in roles or header["table"].partition(".")[0] in roles:
             yield from chain([record_line(entry.kind, header)], _blocks(entry.body))
+        else:
+            yield from _skipped(entry)
         if entry.kind == "end":
             return
 
@@ -190,6 +203,7 @@ def current_objects(entries: Iterable[tuple[int, Entry]], bucket: str, truncated
         if entry.section != "files" or header["name" if entry.kind == files_api.BUCKET else "bucket"] != bucket:
             return
         if entry.kind == files_api.BUCKET or ordinal in truncated or header["key"] == last_key:
+            yield from _skipped(entry)
             continue
         last_key = header["key"]
         if entry.kind == files_api.OBJECT:

@@ -42,6 +42,7 @@ from daemon.deploys.checkpoints.backup_copies import (
 )
 from daemon.deploys.checkpoints.confirmations import write_unconfirmed
 from daemon.deploys.checkpoints.history import (
+    change_checkpoint,
     change_history,
     group_of,
     lock_of,
@@ -76,7 +77,8 @@ async def begin_upload(services: AppComponents, name: str, described: Fields) ->
         why = "an app's name has lowercase letters, digits and hyphens"
         raise UsageError(f"invalid name {name[:80]!r}", why=why)
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    if begun := _begun_copy(services, name, described):
+    pending = read_pending(services, name)
+    if pending is not None and not pending.error and (begun := _begun_copy(services, name, described)):
         return begun
     if not described["is_clone"] and name in services.ledger.state.apps and (group := group_of(services, name)) != name:
         hint = "make a copy under another name with `freecloud apps clone`"
@@ -84,7 +86,7 @@ async def begin_upload(services: AppComponents, name: str, described: Fields) ->
 
     async def store() -> Checkpoint:
         if begun := _begun_copy(services, name, described):
-            return begun
+            return await _await_volumes(services, name, begun)
         try:
             saved = state_in(services.ledger.state, described)
             unconfirmed = json.loads(saved_secrets(described).get(UNCONFIRMED_PREFIX + name, b"{}"))
@@ -114,6 +116,15 @@ def _begun_copy(services: AppComponents, name: str, described: Fields) -> Checkp
         return used
     why = f"another {'clone' if request.original else 'restore'} of it has not ended"
     raise ConflictError(f"cannot upload {name}", why=why, hint="see `freecloud status`", code="app.restoring")
+
+
+async def _await_volumes(services: AppComponents, name: str, copy: Checkpoint) -> Checkpoint:
+    """Ask for the volumes of a failed clone again, because an import deletes its archive however it ends."""
+    if (pending := read_pending(services, name)) is None or not pending.error:
+        return copy
+    parts = [f"volume/{each.source}/{volume}" for each in copy.volumes.values() for volume in each.uploads]
+    await change_checkpoint(services, name, copy.number, lambda stored: replace(stored, awaited=parts))
+    return replace(copy, awaited=parts)
 
 
 def _find(services: AppComponents, name: str, upload: str) -> Checkpoint | None:
@@ -157,7 +168,8 @@ async def store_part(
 async def _store_volume(
     services: AppComponents, name: str, copy: Checkpoint, label: str, size_bytes: int, pieces: AsyncIterable[bytes]
 ) -> Checkpoint:
-    app, _, volume = label.partition("/")
+    source, _, volume = label.partition("/")
+    app = next(app for app, each in copy.volumes.items() if (each.source or app) == source)
     check_import_room(current_view(services), {name if copy.original else app: size_bytes})
     archive = await services.volumes.put_upload(pieces)
 

@@ -18,6 +18,7 @@ from daemon.apps.projects.checkpoints import (
 from daemon.backup.archiving.archive import Entry
 from daemon.backup.archiving.one_app import app_records, current_objects
 from daemon.backup.archiving.one_app_survey import Survey
+from daemon.base import padding
 from daemon.deploys.checkpoints import imported_files
 from daemon.deploys.checkpoints.imported_files import checked_files, replace_files
 from daemon.secrets.app_secrets import release_variables
@@ -117,6 +118,24 @@ def test_the_last_attempt_at_a_volume_counts_unless_it_was_given_up():
     assert (survey.volumes, survey.missing_volumes) == ({("crm", "data"): (1, 3)}, {("web", "data"): "down"})
     with pytest.raises(MissingError, match="no app or project 'web'"):
         survey.find_group("web")
+
+
+@pytest.mark.parametrize("piece_bytes", [1, 7, 1000])
+async def test_a_stalled_upload_is_padded_and_arrives_unchanged(monkeypatch, piece_bytes):
+    async def received(body):
+        async def pieces():
+            for start in range(0, len(body), piece_bytes):
+                yield body[start : start + piece_bytes]
+
+        return b"".join([piece async for piece in padding.unpadded(pieces())])
+
+    monkeypatch.setattr(padding, "PAUSE_S", 0.0)
+    monkeypatch.setattr(padding, "PADDING_BYTES", 20)
+    assert len(b"".join(padding.padded([b""]))) > 20
+    body = b"".join(padding.padded([b"heron", b"", b" and egret"]))
+    assert await received(body) == b"heron and egret"
+    with pytest.raises(UsageError, match="ended early"):
+        await received(body[:-1])
 
 
 def test_a_release_gets_the_batch_that_it_lists_and_no_pending_one():

@@ -110,6 +110,7 @@ def value(client: Connection, text: str) -> int | str:
 @pytest.mark.nightly
 def test_an_idle_node_with_a_thousand_tables_stays_within_its_memory_budget(mesh: Cluster) -> None:
     make_tables(mesh.nodes[0])
+    mesh.nodes[0].client.call("POST", "/v1/db/history", body={}, timeout=5 * WAIT_S)  # else one starts meanwhile
     wait_until("the daemons are alone", lambda: all(len(parts_of(node)) == 1 for node in mesh.nodes))
     assert max(resident_mb(pid) for node in mesh.nodes for pid in parts_of(node)) < TARGET_MB
     with connect(mesh.nodes[2]) as client:

@@ -80,7 +80,7 @@ def _save(home: Path, job: dict[str, Any]) -> dict[str, Any]:
         except FreecloudError as error:
             if sqlstate(error) not in LOST_SNAPSHOT:
                 raise
-            return {"lost": error.what}
+            return {"lost": {"why": error.what, "hint": BUSY}}
 
 
 def _restore_table(home: Path, job: dict[str, Any]) -> dict[str, Any]:

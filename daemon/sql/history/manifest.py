@@ -18,8 +18,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import field
 from typing import Any
 
-from daemon.sql.dump.session import OWNER
 from daemon.sql.history.chunks import ChunkReader, ChunkWriter
+from daemon.sql.sql_access import OWNER
 from mesh.dataclass import dataclass
 
 

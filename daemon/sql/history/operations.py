@@ -15,7 +15,6 @@ import trio
 from daemon.base.children import Child, Message, spawn
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
-from daemon.sql.dump.session import BUSY
 from daemon.sql.history import EMPTY_POINT, LEVEL
 from daemon.sql.history.points import HOUR_MS, SCHEDULED, Index, Point, with_first_epoch, with_point
 from daemon.sql.history.store import HistoryStore
@@ -245,7 +244,7 @@ class PreparedPoint:
         await self._child.send({"key": index.key, "epoch": index.epoch, "root": base.root if base else ""})
         saved: dict[str, Any] = await history.serve(self._child)
         if "lost" in saved:
-            raise UnavailableError("cannot save a point of the SQL history", why=saved["lost"], hint=BUSY, code=LOST)
+            raise UnavailableError("cannot save a point of the SQL history", **saved["lost"], code=LOST)
         lacks_tables = saved.pop("lacks_tables")
         took_ms = round((self._start_s + trio.current_time() - began) * 1000)
         return await history.add(replace(self._point, **saved, took_ms=took_ms), index, lacks_tables=lacks_tables)

@@ -285,6 +285,7 @@ NEVER_MET = {
     "LockedDependency",
     "LockedPackage",
     "LostObject",
+    "MissingBackup",  # this mesh has a backup before it has data; shared/test_volume_commands.py
     "Observed",
     "Obstacle",
     "PackageLock",
@@ -644,7 +645,6 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
     assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
     assert ask.as_owner("PUT", path, wanted) == ask("GET", path) == ask("POST", f"{path}/resume")
     assert ask("PATCH", path, {"keep_weekly": 2})["schedule"]["keep_weekly"] == 2
-    assert ask("GET", "/v1/status")["missing_backup"]["scheduled"]
     assert ask.as_owner("POST", "/v1/backup/manual")["last_manual_at"]
     was_seen = threading.Event()
 

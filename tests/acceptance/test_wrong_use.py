@@ -54,6 +54,7 @@ ALSO_NEEDED = {
     "freecloud db shards forget": ["--lost", "--yes"],
     "freecloud db move": ["--to", "postgres"],
     "freecloud backup extract": ["--table", "orders"],
+    "freecloud backup schedule change": ["--keep", "3"],
     "freecloud backup schedule set": ["--every", "24h"],
 }
 """Flags that a command needs although its parser does not mark them as required."""

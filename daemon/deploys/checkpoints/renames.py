@@ -22,6 +22,7 @@ from daemon.apps.projects.members import current_manifests, removal_order
 from daemon.apps.projects.ownership import all_groups
 from daemon.cluster.leader_wait import change_deadline
 from daemon.deploys.checkpoints.clones import CloneRequest, plan_clone, store_copy
+from daemon.deploys.checkpoints.confirmations import unconfirmed_secrets
 from daemon.deploys.checkpoints.history import change_history, lock_of, read_checkpoints
 from daemon.deploys.checkpoints.pending import Pending, RestoreRequest, check_not_restoring, read_pending, write_pending
 from daemon.deploys.checkpoints.restored_data import wait_for_volumes
@@ -51,6 +52,9 @@ async def plan_rename(services: AppComponents, group: str, name: str) -> ClonePl
     if not (members := all_groups(state).get(group)):
         raise MissingError(f"cannot rename {group}", why="it has been removed", hint="restore it first")
     _check_unused(state, group, members)
+    if names := unconfirmed_secrets(services, group):  # the new name would start without the confirmation
+        why = f"it is a clone, and these secrets are not confirmed: {', '.join(names)}"
+        raise RefusedError(f"cannot rename {group}", why=why, hint="first keep, change or remove each")
     plan = await plan_clone(services, CloneRequest(group, name, is_rename=True))
     if unready := sorted(members.keys() - plan["apps"].keys()):
         raise RefusedError(

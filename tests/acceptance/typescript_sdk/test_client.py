@@ -177,7 +177,10 @@ def test_an_app_is_managed_from_deploy_to_removal(js, mesh, git, tmp_path):
     assert.deepEqual((await apps.planClone(app, "twin")).secrets, ["API_KEY", "C"]);
     assert.equal((await apps.clone(app, "twin", { keepSecrets: ["C"] })).services[0].state, "stopped");
     assert.deepEqual((await apps.history("twin")).unconfirmed, [{ app: "twin", name: "API_KEY", shared: false }]);
-    await apps.remove("twin");
+    await assert.rejects(apps.rename("twin", "heir"), { detail: /not confirmed: API_KEY/ });
+    await secrets.remove("API_KEY", { app: "twin" });
+    assert.equal((await apps.rename("twin", "heir")).services[0].app, "heir");
+    await apps.remove("heir");
     await apps.rollback(app, { to: release });
     assert.ok((await apps.releases(app)).length >= 4);
     await domains.add("managed.test", { app });

@@ -325,6 +325,7 @@ def test_a_worker_does_not_get_the_database_of_a_namesake(cloud, tmp_path) -> No
 
 
 @pytest.mark.nightly
+@pytest.mark.deadline(600)
 def test_the_life_of_an_app_with_a_volume(cloud, tmp_path) -> None:
     cloud.apps.deploy(project(tmp_path / "keeper", "volumes: {data: {path: data}}\n"))
     assert [each["name"] for each in cloud.volumes.list(app="keeper")] == ["data"]
@@ -348,7 +349,8 @@ def test_the_life_of_an_app_with_a_volume(cloud, tmp_path) -> None:
     assert restored["checkpoint"] > saved
     assert cloud.apps.plan_clone("keeper", "twin")["secrets"] == ["API_KEY"]
     assert cloud.apps.clone("keeper", "twin", to=saved, keep_secrets="API_KEY")["services"][0]["state"] == "healthy"
-    cloud.apps.remove("twin")
+    assert cloud.apps.rename("twin", "heir")["services"][0]["app"] == "heir"
+    cloud.apps.remove("heir")
     cloud.apps.remove("keeper")
     wait_until("the app is gone", lambda: not cloud.apps.list())
 

@@ -39,6 +39,7 @@ def run(node, *words: str) -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.deadline(600)
 def test_an_owner_undoes_a_secret_and_a_removal_and_clones_and_renames_an_app(browser, page, mesh, tmp_path):
     require_restic()
     node = mesh.nodes[0]

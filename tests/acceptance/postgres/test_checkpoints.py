@@ -10,7 +10,7 @@ import pytest
 
 from tests.acceptance.test_projects import MISSING, deploy, projects, states, succeeded, write
 from tests.e2e import images, registry
-from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.cluster import cluster
 from tests.e2e.managed_postgres import connect, wait_for_copies
 from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.schema_check import misfits_printed
@@ -108,13 +108,6 @@ def content(node, database):
     return schema, hash(tuple(line for line in lines if line[:1].isdigit())), grants, settings
 
 
-def wait_for_deletions(mesh, count):
-    def deleted():
-        return sum(node.run("events").out.count("deleted a database dump of the project wiki") for node in mesh.nodes)
-
-    wait_until(f"{count} dumps are deleted", lambda: deleted() == count)
-
-
 def test_a_rollback_returns_the_database_to_the_checkpoint_and_can_be_undone(mesh, tmp_path):
     update(mesh.nodes[0], wiki := tmp_path / "wiki", 1)
     _, node = wait_for_copies(mesh, 2)  # the standby's, so that dumps cross the network
@@ -138,11 +131,11 @@ def test_a_rollback_returns_the_database_to_the_checkpoint_and_can_be_undone(mes
     assert content(node, "wiki-web") == after
 
     update(node, wiki, 3)
-    wait_for_deletions(mesh, 2)  # of checkpoints 1 and 3
-    refused = node.run("projects", "rollback", "wiki", "--to", "1", "--yes")
-    assert refused.status == 3 and "the dump of the PostgreSQL database wiki-web is no longer stored" in refused.err
+    projects(node, "rollback", "wiki", "--to", "1", "--yes")
+    assert content(node, "wiki-web") == before
     succeeded(node.run("projects", "rm", "wiki"))
-    wait_for_deletions(mesh, 5)
+    succeeded(node.run("apps", "restore", "wiki", "--yes"))
+    assert content(node, "wiki-web") == before
 
 
 def test_a_database_is_left_as_it_is_unless_all_of_it_can_be_saved_and_restored(mesh, tmp_path):
@@ -172,6 +165,7 @@ def test_a_database_is_left_as_it_is_unless_all_of_it_can_be_saved_and_restored(
     with connect(node, "shop-web") as session:
         assert session.execute("SELECT 'a'::public.citext = 'A', to_regnamespace('moved')").fetchone() == (True, None)
 
+    run(node, "shop-web", "CREATE UNLOGGED TABLE sessions (id int)")  # the archive lacks it, so a dump is needed
     run(node, "shop-web", 'ALTER DATABASE "shop-web" CONNECTION LIMIT 0')  # pg_dump cannot log in
     unsaved = node.run("projects", "rollback", "shop", "--to", "2", "--yes")
     assert unsaved.status != 0 and "cannot save the PostgreSQL database shop-web" in unsaved.err, unsaved.err
@@ -179,4 +173,4 @@ def test_a_database_is_left_as_it_is_unless_all_of_it_can_be_saved_and_restored(
     write(shop, {".env": "VERSION=3\n"})
     warned = succeeded(node.run("deploy", str(shop), "--compose"))
     assert "cannot save the PostgreSQL database shop-web" in warned.err
-    assert "the checkpoint has no dump of" in preview(node, "shop")["warnings"][0]
+    assert "the checkpoint lacks the PostgreSQL database" in preview(node, "shop")["warnings"][0]

@@ -69,7 +69,7 @@ def test_an_update_keeps_the_settings_and_a_rollback_undoes_a_failed_one(node, t
     failed = node.run("catalog", "update", "pad", "--from", folder)
     assert failed.status == 1
     assert all(text in failed.err for text in ("Jotter 1.0 -> 1.1", "your setting wins", "the migration failed"))
-    assert "`freecloud projects rollback pad --to 1`" in failed.err
+    assert "`freecloud projects rollback pad --to 2`" in failed.err
     assert answer(node, "pad")["notes"] == ["ruined"]
     assert "needs confirmation" in node.run("projects", "rollback", "pad").err
     succeed(node, "projects", "rollback", "pad", "--yes")
@@ -203,9 +203,8 @@ def test_an_update_names_the_data_that_it_leaves_out_and_stops_if_it_cannot_save
     succeed(node, "apps", "set", "jotter", "volumes={data: data, media: {path: media, snapshots: off}}")
     write_entry(tmp_path / "entry", "1.1", more=more)
     plan = printed(node, "update --plan", "jotter", "--from", folder)
-    assert plan["saved"] == ["the volume jotter/data"]
-    left_out = ["the volume jotter/media (snapshots are off)", "its tables in the built-in engine", "the bucket notes"]
-    assert plan["not_saved"] == left_out
+    assert plan["saved"] == ["the volume jotter/data", "its tables in the built-in engine", "the bucket notes"]
+    assert plan["not_saved"] == ["the volume jotter/media (snapshots are off)"]
 
     answer(node, "jotter", "/add/first")
     (data,) = (node.home / "volumes" / "jotter").glob("data." + "?" * 16)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from daemon.apps.projects import CHECKPOINTS_PREFIX
-from daemon.apps.projects.checkpoints import LEVEL
+from daemon.apps.projects.checkpoints import LEVEL, Reason
 from daemon.apps.projects.ownership import all_groups, owned_data
 from daemon.deploys.checkpoints.data import Say
 from daemon.deploys.checkpoints.history import group_of, mark_success
@@ -35,7 +35,10 @@ async def save_before_release(services: AppComponents, manifest: Manifest, say: 
     if not (has_data or replaces_secrets or CHECKPOINTS_PREFIX + group in state.secrets):
         return None
     with_data = not is_change or bool(manifest.release_command)
-    return await take_checkpoint(services, group, "settings" if is_change else "deploy", say, with_data=with_data)
+    present = services.scheduler.manifest_of(name)
+    is_service = bool(present.project) and not present.processes  # only a whole project's deploy counts as its update
+    reason: Reason = "settings" if is_change or is_service else "deploy"
+    return await take_checkpoint(services, group, reason, say, with_data=with_data)
 
 
 async def save_before_secrets(services: AppComponents, apps: Collection[str]) -> list[str]:

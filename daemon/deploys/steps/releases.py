@@ -248,7 +248,7 @@ async def _take_checkpoint(services: AppComponents, manifest: Manifest, emit: Em
     output = [f"warning: {warning}" for warning in warnings]
     if number := saved.volumes.get(manifest.volume_app or name):
         output.append(f"snapshot {number} holds the volumes as they are now")
-    if saved.checkpoint is not None and saved.checkpoint.has_data:
+    if saved.checkpoint is not None and saved.checkpoint.reason == "deploy":
         output.append(
             f"`freecloud apps restore {name} --to {saved.checkpoint.first}` undoes this deploy, with the data"
         )

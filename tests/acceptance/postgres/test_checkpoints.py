@@ -101,7 +101,9 @@ def content(node, database):
     """Return the database's SQL dump, its privileges and the settings of a new session."""
     pieces = b"".join(node.client.content("GET", f"/v1/db/postgres/databases/{database}/dump?format=plain"))
     lines = [line for line in pieces.decode().splitlines() if not line.startswith(("\\restrict", "\\unrestrict"))]
+    lines = [line for line in lines if "pg_catalog.setval" not in line]  # a replay lets a sequence skip values
     with connect(node, database) as session:
+        assert session.execute("SELECT last_value >= (SELECT max(id) FROM notes) FROM notes_id_seq").fetchone()[0]
         grants = session.execute("SELECT relname, relacl::text FROM pg_class WHERE relname = 'log_rest'").fetchall()
         settings = session.execute("SELECT current_setting('work_mem'), current_setting('timezone')").fetchall()
     schema = [line for line in lines[: lines.index("DO $settings$")] if not line[:1].isdigit()]

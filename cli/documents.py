@@ -221,6 +221,16 @@ class SnapshotFileSaved(TypedDict):
     skipped: int  # number of a folder's entries that were left out, such as links that lead out of it
 
 
+class FilesRestored(TypedDict):
+    """The result of restoring a version, a file or a folder."""
+
+    bucket: str  # Bucket name
+    key: str  # The key or folder that was named
+    version: NotRequired[str]  # Id of the version that was restored; only with --version
+    files: NotRequired[int]  # Number of files that were restored, or would be; only without --version
+    size_bytes: NotRequired[int]  # Their total size
+
+
 class ObjectContent(TypedDict):
     """An object and its content."""
 
@@ -465,7 +475,7 @@ PRINTED: dict[str, Any] = {
     "storage rm": files.ObjectRemoved,
     "storage uploads": uploads.UploadPage,
     "storage versions": files.VersionPage,
-    "storage restore": files.ObjectRestored | files.OldCopiesProgress,
+    "storage restore": FilesRestored,
     "storage purge-old": files.OldCopiesProgress,
     "storage old-copies": files.BucketChanged,
     "storage mb": files.BucketChanged,

@@ -280,7 +280,7 @@ def _note_old_copies(answer: Buckets) -> None:
     """Describe the old copies. A node of 0.3.0 has none."""
     for bucket in answer["buckets"]:
         kept = bucket.get("old_copies")
-        if kept and (kept["count"] or not kept["enabled"]):
+        if kept and (kept["count"] or kept["dropped_early_at"] or not kept["enabled"]):
             output.note(buckets.old_copies_text(bucket["name"], kept))
     for removed in answer.get("removed", ()):
         name, size = removed["name"], format_size(removed["old_copies"]["size_bytes"])

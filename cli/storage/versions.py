@@ -14,6 +14,7 @@ from daemon.client import Client, segment
 from mesh.errors import MissingError, OutcomeUnknown, UsageError
 
 if TYPE_CHECKING:
+    from cli.documents import FilesRestored
     from daemon.documents.files import ObjectRestored, ObjectVersion, OldCopiesProgress, VersionPage
 
 SILENCE_S = 600.0
@@ -75,7 +76,13 @@ def restore(options: argparse.Namespace) -> int:
         body["since_s"] = duration_ms(options.since) // 1000
     result = _follow(options, "restore", body)
     if options.json:
-        output.result(result)
+        told: FilesRestored = {
+            "bucket": options.bucket,
+            "key": options.key,
+            "files": result["files"],
+            "size_bytes": result["size_bytes"],
+        }
+        output.result(told)
     elif result["files"]:
         output.note(f"{'would restore' if options.dry_run else 'restored'} {_amount(result, 'file')}")
     else:

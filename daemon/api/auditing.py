@@ -47,7 +47,7 @@ BULK = re.compile(
 )
 """The actions of the kind `data`, which programs repeat all day."""
 
-FILES = re.compile(r"\w+ /v1/(buckets|versions|renames|uploads|shares)\b")
+FILES = re.compile(r"\w+ /v1/(buckets|versions|old-copies|renames|uploads|shares)\b")
 SIGN_IN = ("POST /v1/sign-in", "POST /v1/sign-out", "DELETE /v1/session")
 WEBHOOK = "POST /v1/hooks/"
 SUMMARIES = {"POST /v1/sign-in/browser": "Sign a browser in with a name and a password"}

@@ -130,6 +130,7 @@ class StorageServices:
         self.reclaim = Reclaim(self.chunks, self.files, self.repair, self._compaction, self._room_bytes)
         self._evictor = self._make_evictor()
         self.release = self._make_release()
+        self.files.wait_for_room = self.release.wait_for_room
 
     def _make_release(self) -> OldCopyRelease:
         parts = self.chunks, self.files, self.copies.room, self.reclaim, self.repair

@@ -9,7 +9,16 @@ from urllib.parse import unquote
 from mesh.http.connection import logger
 from mesh.rpc.failures import leaves_of
 
-ABOUT_FILES = ("/v1/buckets", "/v1/versions", "/v1/renames", "/v1/uploads", "/v1/shared", "/v1/shares", "/v1/files")
+ABOUT_FILES = (
+    "/v1/buckets",
+    "/v1/versions",
+    "/v1/old-copies",
+    "/v1/renames",
+    "/v1/uploads",
+    "/v1/shared",
+    "/v1/shares",
+    "/v1/files",
+)
 
 NAMES_FILES = "raised on the S3 port"
 """The note on an exception of the S3 port, where every path names a bucket."""

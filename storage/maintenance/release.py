@@ -35,6 +35,12 @@ SPARED_MS = 3600 * 1000
 SHARE_MIN = 4
 """A round drops at least one such part of a bucket's old copies, to stay ahead of running uploads."""
 
+UPLOAD_WAIT_S, UPLOAD_POLL_S = 30.0, 0.25
+"""An upload waits this long for room, and not at all for a round that has already taken longer."""
+
+OTHER_UPLOADS, OTHER_BYTES_MAX = 3, 192 * 1024 * 1024
+"""An upload also waits for room for those that its client sends at the same time."""
+
 WARNING_S = 24 * 3600.0
 
 
@@ -64,6 +70,23 @@ class OldCopyRelease:
         self._reclaim, self._repair_worker = reclaim, repair_worker
         self._placement, self._wall_ms, self._note = placement, wall_ms, note
         self._released_at: float | None = None
+        self._round_began: float | None = None  # while one is running
+
+    async def wait_for_room(self, size_bytes: int) -> None:
+        """Delay an upload that would not fit on this node, as long as giving up old copies may change that."""
+        wanted_bytes = size_bytes + min(OTHER_UPLOADS * size_bytes, OTHER_BYTES_MAX)
+        until = trio.current_time() + UPLOAD_WAIT_S
+        while trio.current_time() < until:
+            if self._room.fits(wanted_bytes) or not self._may_gain_room():
+                return
+            await trio.sleep(UPLOAD_POLL_S)
+
+    def _may_gain_room(self) -> bool:
+        if not self._is_short():
+            return False
+        if self._round_began is None:
+            return bool(self._candidates())
+        return trio.current_time() < self._round_began + UPLOAD_WAIT_S
 
     def warnings(self) -> list[str]:
         is_recent = self._released_at is not None and trio.current_time() < self._released_at + WARNING_S
@@ -90,6 +113,7 @@ class OldCopyRelease:
             await sleep_on_grid(SHORT_POLL_S if self._is_short() and not self._lacks_only_third_copies() else POLL_S)
             if not self._is_short() or not self._candidates():
                 continue
+            self._round_began = trio.current_time()
             try:
                 await self.round()
             except DiskError:
@@ -97,6 +121,8 @@ class OldCopyRelease:
             except FreecloudError as error:  # no quorum, or no room to record a deletion
                 self._note("files.old-copies", f"cannot delete old copies yet: {without_names(error)}")
                 await trio.sleep(PAUSE_S_MAX)
+            finally:
+                self._round_began = None
 
     async def round(self) -> None:
         await self._sweep()  # chunks that nothing needs go before old copies

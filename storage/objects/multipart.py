@@ -151,6 +151,8 @@ class Multipart:
             raise UsageError(f"the part number must be 1 to {PART_NUMBER_MAX}")
         with self._files.index(bucket.name) as index:
             replaced = index.uploads.part(bucket, upload.upload_id, number)
+        if self._files.wait_for_room is not None:
+            await self._files.wait_for_room(part.size_bytes)
 
         async def write(key: BucketKey) -> Written:
             checked = within_quota(stream, bucket, replaced, part.size_bytes)

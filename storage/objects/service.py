@@ -118,6 +118,8 @@ class Files:
         self.read_bytes = self.written_bytes = 0  # of objects, for this node's clients since its start
         self.on_hidden: Callable[[str, float], Awaitable[None]] | None = None
         """Is called with the id of a removed bucket whose keys stay for its old copies, and with a deadline."""
+        self.wait_for_room: Callable[[int], Awaitable[None]] | None = None
+        """Delays an upload of this size while old copies give way to it. Once it runs, it holds back their chunks."""
         self._opens_system_buckets = False
         self._is_local = False
 
@@ -332,6 +334,8 @@ class Files:
         if unmet := unmet_condition(known, upload.if_match, upload.if_none_match):
             # The condition might hold once the upload ends, but a client wants to know before it sends the data.
             raise error_of(unmet)
+        if self.wait_for_room is not None:
+            await self.wait_for_room(upload.size_bytes)
         with self._uploads.running() as running:
             with running.unproposed():
                 began = self._boottime()

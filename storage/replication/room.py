@@ -80,6 +80,9 @@ class Room:
                 return kind
         return None
 
+    def fits(self, size_bytes: int) -> bool:
+        return self._room_bytes() >= size_bytes + CIPHERTEXT_BYTES_MAX
+
     def lacking_bytes(self) -> int:
         """Return how much more room this node needs to take all kinds of copies."""
         room_bytes, step_bytes = self._steps()

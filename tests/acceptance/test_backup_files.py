@@ -101,7 +101,8 @@ def everything(node: Daemon) -> dict[str, Any]:
     """Describe all buckets and versions through the routes that clients use."""
     found = {}
     for bucket in node.client.get("/v1/buckets")["buckets"]:
-        versions = listing(node, bucket["name"])
+        versions = [each for each in listing(node, bucket["name"]) if "old_copy" not in each]  # they are not saved
+        bucket["old_copies"] = bucket["old_copies"]["enabled"]
         for each in versions:
             if each["etag"]:
                 pieces = node.client.content("GET", path_of(bucket["name"], each["key"]), version=each["version"])

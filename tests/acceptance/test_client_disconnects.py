@@ -72,6 +72,8 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/bundles", "the beginning", missing=1000),
         Call("POST", "/v1/db/query", '{"sql": "SELECT generate_series(1, 1000000000)"}', until='"rows"'),
         Call("POST", "/v1/uploads/{bucket}/complete?key=a&id=b", '{"parts_etag": ""}', until="problem"),
+        Call("POST", "/v1/old-copies/{bucket}/restore", '{"path": "absent"}', until="problem"),
+        Call("POST", "/v1/old-copies/{bucket}/purge", '{"path": "absent"}'),
         Call("POST", "/v1/renames/{bucket}", '{"key": "a", "to": "b"}', until="problem"),
         # This mesh has no Git server, project or table, so these cover only a caller that leaves before an error.
         Call("POST", "/v1/git/deploys", '{"url": "https://127.0.0.1:9/absent.git"}'),

@@ -150,6 +150,9 @@ COMMANDS = (
     "storage restore app.yaml --version null",
     "storage mv app.yaml moved.yaml",
     "storage rm moved.yaml",
+    "storage restore moved.yaml",
+    "storage purge-old /",
+    "storage old-copies files off",
     "storage status",
     "storage mb other --quota 1Gi",
     "storage quota other 2Gi",
@@ -800,6 +803,8 @@ def _files(ask: Asker) -> None:
     ask("GET", "/v1/files")
     assert ask("GET", "/v1/groups")["groups"]
     assert ask("POST", "/v1/renames/photos", {"key": "one.json", "to": "two.json"})["done"]
+    assert ask("POST", "/v1/old-copies/photos/restore", {"path": "/"})["files"] == 1
+    assert ask("POST", "/v1/old-copies/photos/purge", {"path": "/"})["done"]
     for each in ask("GET", "/v1/versions/photos")["versions"]:
         ask("DELETE", f"/v1/buckets/photos/{each['key']}?version={each['version']}")
     ask("DELETE", "/v1/buckets/photos")

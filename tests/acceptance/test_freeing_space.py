@@ -64,7 +64,7 @@ def test_old_copies_stay_while_there_is_room_and_give_way_to_new_files(folder):
         assert node.run("storage", "upload", str(folder / "old")).status == 0
         assert node.run("storage", "rm", "--recursive", "old").status == 0
         assert "would restore 25 files" in node.run("storage", "restore", "old", "--dry-run").err
-        # An upload can outrun the collector.
+        # The collector rests for a multiple of each sweep's duration, so under load an upload may wait in vain.
         wait_until("all fits", lambda: node.run("storage", "upload", str(folder / "new")).status == 0, limit_s=240)
         assert "deleted early for lack of room" in node.run("storage", "buckets").err
         assert any("not kept for 7 days" in each for each in node.status()["warnings"])

@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+import trio
 
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.ledger.ledger_facts import Context
@@ -371,3 +372,24 @@ async def test_a_short_disk_takes_from_the_greediest_bucket(
     await task.round()
     assert (len(place.copies()), len(place.copies("cache"))) == (1, left)
     assert bool(task.warnings()) == (left < 8)
+
+
+@pytest.mark.autojump
+async def test_an_upload_waits_only_while_old_copies_can_give_way(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(release, "WORTHWHILE_BYTES", 1)
+    place = await place_in(tmp_path)
+    await place.put("a", b"one", b"two")
+    room = Mock(refused=lambda: CopyKind.REQUIRED, lacking_bytes=lambda: 5, fits=lambda size_bytes: False)
+    placement: Any = SimpleNamespace(others=[SimpleNamespace(node_id="a")])
+    parts = Mock(), place.files, room, Mock(sweep=AsyncMock()), Mock()
+    task = OldCopyRelease(NodeId("a"), *parts, placement=lambda: placement, wall_ms=lambda: place.now_ms, note=Mock())
+    place.files.wait_for_room = task.wait_for_room
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(task.run)
+        await place.put("b", b"new")
+        assert place.copies() == []
+        with trio.fail_after(release.UPLOAD_POLL_S / 2):
+            await place.put("c", b"new")
+        nursery.cancel_scope.cancel()

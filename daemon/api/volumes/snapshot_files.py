@@ -8,7 +8,6 @@ from functools import lru_cache
 from pathlib import Path
 
 from consensus.ledger.features.volume_records import AppVolumes, SnapshotPart, VolumeSnapshot
-from daemon.api.files.disposition import attachment
 from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.api.volumes.handlers import TAR, latest_view
@@ -93,9 +92,7 @@ async def download_file(call: Call) -> Content:
             async for chunk in chunks:
                 await give(chunk)
 
-    if entry.type == "folder":
-        return Content(200, {"Content-Disposition": attachment(f"{place.path or place.part.name}.tar")}, TAR, read)
-    return Content(200, {"Content-Disposition": attachment(place.path)}, CONTENT, read)
+    return Content(200, {"Content-Disposition": "attachment"}, TAR if entry.type == "folder" else CONTENT, read)
 
 
 async def _place_of(call: Call) -> Place:

@@ -7,7 +7,7 @@ as copies; they fetch their own (`scheduler.bundles.mirror`).
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Container, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -27,8 +27,8 @@ from gossip.view import MemberView
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UsageError
 from mesh.names import NodeId
-from scheduler.bundles.bundles import SHORT_HEX, BundleStore
-from scheduler.bundles.holdings import Holdings
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.holdings import Holdings, holders_first
 from scheduler.bundles.retention import COPIES, needed_bundles, source_shortage
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.guarded_apps import settings_after_rollback
@@ -641,27 +641,6 @@ class Scheduler:
         shortage = source_shortage(self._ledger.state.active_members(), holders)
         cure = "it will be copied as soon as another node is available"
         return f"the source is stored on {shortage}; {cure}" if shortage else ""
-
-
-def holders_first(
-    me: NodeId,
-    bundle: str,
-    releases: Mapping[tuple[str, int], Release],
-    views: Mapping[NodeId, MemberView],
-    part_time: Container[NodeId] = (),
-) -> list[NodeId]:
-    """Who may give this bundle: those who say so now, then those who had it when it was deployed, then whoever lives:
-    a record tells of so many bundles only. Part-time nodes and those that are not known to live come last, because each
-    may cost a wait."""
-    saying = [
-        node_id
-        for node_id, view in sorted(views.items())
-        if view.record is not None and bundle[:SHORT_HEX] in view.record.bundles
-    ]
-    had = [node_id for release in releases.values() if release.bundle == bundle for node_id in release.holders]
-    living = [node_id for node_id, view in sorted(views.items()) if view.state is MemberState.ALIVE]
-    others = [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
-    return sorted(others, key=lambda node_id: (node_id not in living, node_id in part_time))
 
 
 def parse_manifest(text: str) -> Manifest:

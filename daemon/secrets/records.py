@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
-from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, MissingError
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
 
 ATTEMPTS = 10
 

@@ -627,7 +627,6 @@ class AppServices:
         self._alerts = AlertService(core, self._exports, sources)
 
     def _make_app_components(self, mesh: MeshComponents) -> AppComponents:
-        checkpoints = Histories(self._core.ledger, self._core.keys)
         return AppComponents(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
             bundles=self._bundles,
@@ -647,8 +646,8 @@ class AppServices:
             domains=self._domains,
             files=self._storage.files,
             instances=self._instances,
-            sql_history=SqlHistory(self._core, self._storage.files, self._instances, checkpoints.points),
-            checkpoints=checkpoints,
+            sql_history=SqlHistory(self._core, self._storage.files, self._instances, Histories(self._core).points),
+            checkpoints=Histories(self._core),
             sleep=self._sleep,
             audit=AuditLog(self._core, self._exports, mesh.server),
         )

@@ -8,9 +8,12 @@ is ahead or behind has another list. Such a reader keeps what the node's last ma
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Container, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 
+from consensus.ledger.records import Release
+from gossip.members import MemberState
 from gossip.record import NodeRecord
+from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX
 
@@ -52,3 +55,24 @@ class Holdings:
             held = frozenset(name for position, name in enumerate(self._names) if bits >> position & 1)
             self._decoded[record.node_id] = bitmap, held
         return held
+
+
+def holders_first(
+    me: NodeId,
+    bundle: str,
+    releases: Mapping[tuple[str, int], Release],
+    views: Mapping[NodeId, MemberView],
+    part_time: Container[NodeId] = (),
+) -> list[NodeId]:
+    """Who may give this bundle: those who say so now, then those who had it when it was deployed, then whoever lives:
+    a record tells of so many bundles only. Part-time nodes and those that are not known to live come last, because each
+    may cost a wait."""
+    saying = [
+        node_id
+        for node_id, view in sorted(views.items())
+        if view.record is not None and bundle[:SHORT_HEX] in view.record.bundles
+    ]
+    had = [node_id for release in releases.values() if release.bundle == bundle for node_id in release.holders]
+    living = [node_id for node_id, view in sorted(views.items()) if view.state is MemberState.ALIVE]
+    others = [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
+    return sorted(others, key=lambda node_id: (node_id not in living, node_id in part_time))

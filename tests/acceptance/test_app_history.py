@@ -42,6 +42,11 @@ def restore(app, *words):
     return last.get("rollback", "").split()[4:]
 
 
+def printed(app, command, *words):
+    """Run a command, and check its JSON output against the schema."""
+    assert not misfits_printed(command, app.run(*command.split(), *words, "--json").out)
+
+
 def is_public(app):
     settings = app.node.client.get(f"/v1/apps/{app.name}")["settings"]
     return any((each["key"], each["value"]) == ("public", "true") for each in settings)
@@ -66,7 +71,7 @@ def test_a_restore_undoes_a_bad_deploy_with_all_data_and_can_be_undone(node, tmp
     restore(app, *undo)
     assert (app.version(), app.entries()) == ("2", ["a", "b"])
 
-    app.run("apps", "checkpoint", app.name)
+    printed(app, "apps checkpoint", app.name)
     app.wreck()
     restore(app)
     assert app.entries() == ["a", "b"]
@@ -142,13 +147,16 @@ def test_a_restore_leaves_the_data_that_another_app_uses(node, tmp_path):
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_clone_is_private_waits_for_its_secrets_and_cannot_reach_the_original(node, tmp_path, engine):
     app, copy = LedgerApp(node, f"live-{engine}", engine), LedgerApp(node, f"test-{engine}", engine)
-    app.run("secrets", "set", "SMTP=real", "PAYMENTS=real", "--app", app.name)
+    app.run("secrets", "set", "SMTP=real", "PAYMENTS=real", "MAPS=real", "--app", app.name)
     more = f"public: true\ndomains: [{app.name}.example.com]\ngenerated_secrets: [KEY]\n"
     app.deploy(tmp_path / "live", "1", more + "cron: [{name: mail, schedule: '0 3 * * *', command: 'true'}]")
     app.add("a")
 
+    printed(app, "apps clone --dry-run", app.name, copy.name)
     cloned = app.run("apps", "clone", app.name, copy.name, "--keep-secret", "SMTP")
-    assert "until you confirm these secrets: PAYMENTS" in cloned.err
+    assert "until you confirm these secrets: MAPS, PAYMENTS" in cloned.err
+    printed(copy, "secrets confirm", "MAPS", "--app", copy.name)
+    printed(copy, "apps history", copy.name)
     assert "PAYMENTS" in node.run("apps", "start", copy.name).err
     copy.run("secrets", "set", "PAYMENTS=sandbox", "--app", copy.name)
     copy.run("apps", "start", copy.name)
@@ -180,7 +188,8 @@ def test_a_renamed_app_keeps_its_data_its_domains_and_its_tokens(node, tmp_path,
     app.add("a")
 
     assert "belongs to" in node.run("apps", "rename", f"{app.name}-worker", "other").err
-    assert not misfits_printed("apps rename", app.run("apps", "rename", app.name, renamed.name, "--json").out)
+    printed(app, "apps rename --dry-run", app.name, renamed.name)
+    printed(app, "apps rename", app.name, renamed.name)
     assert (renamed.entries(), renamed.shell("echo $KEY"), is_public(renamed)) == (["a"], "kept\n", True)
     apps = {each["name"]: each["healthy"] for each in node.client.get("/v1/apps")["apps"]}
     assert apps[f"{renamed.name}-worker"] and not {app.name, f"{app.name}-worker"} & apps.keys()

@@ -82,7 +82,10 @@ def lasting(bundle: str) -> list[Call]:
         Call("POST", "/v1/installations/listener/update", "{}"),
         Call("GET", "/v1/projects/listener/logs?follow=1"),
         Call("POST", "/v1/projects/listener/rollback", "{}"),
+        *(Call("POST", f"/v1/apps/absent/{action}", '{"name": "copy"}') for action in ("clone", "rename")),
+        *(Call("POST", f"/v1/apps/absent/{action}", "{}") for action in ("checkpoints", "restore")),
         *(Call("POST", f"/v1/projects/listener/{action}", "{}") for action in ("stop", "start", "restart")),
+        Call("POST", "/v1/db/history/restore", '{"table": "absent"}'),
         Call("POST", "/v1/db/postgres/moves/{name}", '{"to": "postgres"}'),
         Call("POST", "/v1/nodes/n2/replacement", '{"accept": []}'),  # test_replace.py interrupts one that runs
         Call("POST", "/v1/takeover", '{"mesh_id": "x", "plan": "x"}'),  # and test_takeover.py one of these

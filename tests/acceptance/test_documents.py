@@ -19,7 +19,7 @@ import pytest
 
 from cli.documents import PRINTED
 from daemon.apps.source.pack import pack
-from daemon.documents import catalog, dns, git, projects, volumes
+from daemon.documents import catalog, checkpoints, dns, git, projects, volumes
 from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
 from scheduler.providers.credential import Credential
@@ -240,6 +240,8 @@ RUN_ELSEWHERE = (
     *("users sessions", "users end-session"),  # they need a session; test_accounts.py
     *("auth login --mesh", "auth logout --mesh", "auth status --mesh", "auth meshes"),  # test_mesh_login.py
     *("apps removed", "apps purge"),  # see OF_REMOVED_APPS
+    *("apps history", "apps checkpoint", "apps restore", "apps clone", "apps rename"),  # see OF_CHECKPOINTS
+    "secrets confirm",  # the same
     "apps cp",  # test_project_habits.py
     "health --can-stop",  # test_stops_and_outages.py
     "demo",  # test_first_mesh.py
@@ -327,8 +329,13 @@ OF_GIT = {name for name, kind in vars(git).items() if is_typeddict(kind)}
 OF_DNS = {name for name, kind in vars(dns).items() if is_typeddict(kind)}
 """test_dns.py has a name server, and checks these documents and commands."""
 
-OF_REMOVED_APPS = {"AppsPurged", "KeptApp", "KeptData", "RemovedApps"}
+OF_REMOVED_APPS = {"AppsPurged", "KeptApp", "KeptData", "RemovedApps", "RestorableApp"}
 """test_removed_apps.py checks these documents and commands."""
+
+OF_CHECKPOINTS = {
+    name for name, kind in vars(checkpoints).items() if is_typeddict(kind) and kind.__module__ == checkpoints.__name__
+}
+"""test_app_history.py and test_app_from_backup.py check these documents and commands."""
 
 OF_SHARES = {"HostShare", "HostShares"}
 """test_shares.py checks these documents and commands."""
@@ -340,6 +347,8 @@ ASKED_ELSEWHERE = ("/v1/catalog", "/v1/installations", "/v1/dns", "/v1/folders",
 ASKED_ELSEWHERE += ("/v1/ingress/keepalived", "/v1/nodes/{name}/replacement", "/v1/takeover")
 ASKED_ELSEWHERE += ("/v1/images/archive", "/v1/projects", "/v1/volumes/", "/v1/db/postgres")
 ASKED_ELSEWHERE += ("/v1/apps/{name}/files", "/v1/imports/check")  # test_project_habits.py
+ASKED_ELSEWHERE += tuple(f"/v1/apps/{{name}}/{end}" for end in ("checkpoints", "restore", "clone", "rename"))
+ASKED_ELSEWHERE += ("/v1/apps/{name}/confirmed-secrets", "/v1/backup/apps/")  # see OF_CHECKPOINTS
 ASKED_ELSEWHERE += ("/v1/disk/move",)  # test_data_disk.py
 ASKED_ELSEWHERE += ("/v1/git", "/v1/hooks/git", "/v1/apps/{name}/follow", "/v1/jobs/{id}")
 """The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
@@ -499,6 +508,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
     of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
     elsewhere = OF_VOLUMES | OF_PROJECTS | OF_GIT | OF_DNS | OF_CATALOG | OF_SHARES | OF_REMOVED_APPS | of_postgres
+    elsewhere |= OF_CHECKPOINTS
     assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - elsewhere == NEVER_MET
 
 

@@ -37,7 +37,7 @@ class Cleanup:
             images.store,
             self._core.ledger,
             self._core.leaders_clock.now_ms,
-            Histories(self._core.ledger, self._core.keys).images,
+            Histories(self._core).images,
         )
         self._failures: dict[str, str] = {}  # by `STORE`, `NODE` or `CACHES`
         self._missing: list[str] = []

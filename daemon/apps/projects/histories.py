@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from consensus.ledger.ledger import Ledger
 from daemon.apps.projects import CHECKPOINTS_PREFIX
 from daemon.apps.projects.checkpoints import DAY_MS, WEEK_MS, Checkpoint, decode, without_draft
 from daemon.base.clock import wall_ms
-from daemon.secrets.keys import KeyHolder
+from daemon.cluster.core import NodeCore
 from daemon.secrets.records import read_secret
 from mesh.errors import DamagedError
 
@@ -18,9 +17,9 @@ PINNED_MS = WEEK_MS + DAY_MS
 class Histories:
     """This node's copy of all checkpoints. A record is decrypted again only when it has changed."""
 
-    def __init__(self, ledger: Ledger, keys: KeyHolder) -> None:
-        self._ledger = ledger
-        self._keys = keys
+    def __init__(self, core: NodeCore) -> None:
+        self._ledger = core.ledger
+        self._keys = core.keys
         self._known: dict[str, tuple[bytes, list[Checkpoint]]] = {}  # with the mark of each record
         self.damaged: dict[str, DamagedError] = {}
 

@@ -220,7 +220,7 @@ def _add_shared_secrets(
         if name in state.secrets and sealed.plain(name).decode() == value:
             continue
         others = [app for app, each in manifests.items() if app not in members and name in each.secrets]
-        is_password = any(each.guard.password == name for each in manifests.values())
+        is_password = name in {each.guard.password for each in manifests.values()}
         text = f"the mesh's secret {name} differs from the checkpoint's, and keeps its present value"
         if name in state.secrets and others:
             document["warnings"].append(f"{text}, because it is also used by {', '.join(others)}")

@@ -43,11 +43,11 @@ from mesh.errors import (
 )
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
-from scheduler.bundles.holdings import encode_bitmap
+from scheduler.bundles.holdings import encode_bitmap, holders_first
 from scheduler.bundles.mirror import SourceMirror
 from scheduler.bundles.retention import source_shortage
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
+from scheduler.service import DEBT_RETRY_S, Scheduler
 from tests.unit.consensus.test_ledger_state import HOUR, NOW, Script, member
 from tests.unit.gossip.network import a_record
 

@@ -818,6 +818,12 @@ def _files(ask: Asker) -> None:
     for each in ask("GET", "/v1/versions/photos")["versions"]:
         ask("DELETE", f"/v1/buckets/photos/{each['key']}?version={each['version']}")
     ask("DELETE", "/v1/buckets/photos")
+    ask("PUT", "/v1/buckets/drafts")
+    ask("PUT", "/v1/buckets/drafts/one.json", b"{}")
+    ask("DELETE", "/v1/buckets/drafts/one.json")
+    assert ask("GET", "/v1/versions/drafts")["versions"][0]["old_copy"]["cause"] == "deleted"
+    ask("DELETE", "/v1/buckets/drafts")
+    assert ask("GET", "/v1/buckets?name=drafts")["removed"]
 
 
 def _s3(ask: Asker, node: Daemon) -> None:

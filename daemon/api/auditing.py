@@ -30,6 +30,8 @@ UNCHANGING = frozenset(
         "POST /v1/apps/check",
         "POST /v1/apps/detect",
         "POST /v1/apps/plan",
+        "POST /v1/apps/{name}/clone/plan",
+        "POST /v1/apps/{name}/rename/plan",
         "POST /v1/apps/{name}/settings/plan",
         "POST /v1/catalog/check",
         "POST /v1/imports/check",

@@ -26,7 +26,8 @@ class Mesh:
         self.files, self.ledger, _ = fake_files(folder, Objects(MemoryCopies()))
         self.store = ImageStore(self.files, self.ledger)
         self.ledger.state.apps, self.ledger.state.releases, self.ledger.state.assignments = {}, {}, {}
-        self.sweeper = Sweeper(self.store, self.ledger, self.now_ms)
+        self.pinned: set[str] = set()
+        self.sweeper = Sweeper(self.store, self.ledger, self.now_ms, lambda: self.pinned)
 
     async def now_ms(self) -> int:
         return int(1_000_001 + self.ledger.passed_ms + self.ledger.applied)

@@ -89,7 +89,9 @@ async def test_an_old_release_loses_its_image_after_a_day_and_shared_layers_stay
 async def test_a_prune_spares_a_deploy_in_progress_and_the_list_says_so(mesh):
     events = []
     clock, log = SimpleNamespace(now_ms=mesh.now_ms), SimpleNamespace(add=lambda kind, text: events.append(kind))
-    call = SimpleNamespace(services=SimpleNamespace(images=mesh, ledger=mesh.ledger, leaders_clock=clock, events=log))
+    services = SimpleNamespace(images=mesh, ledger=mesh.ledger, leaders_clock=clock, events=log)
+    services.checkpoints = SimpleNamespace(images=set)
+    call = SimpleNamespace(services=services)
     assert await list_images(call) == {"images": [], "size_bytes": 0, "unused_bytes": 0}
     used, removed, lost = [await mesh.deploy(app, "base", app) for app in ("web", "old", "lost")]
     await mesh.sweep()
@@ -155,6 +157,7 @@ def service_of(mesh, events):
         ledger=mesh.ledger,
         home=SimpleNamespace(containers=mesh.folder / "containers"),
         identity=SimpleNamespace(node_id="me"),
+        keys=None,
         change_signal=ChangeSignal(),
         leaders_clock=SimpleNamespace(now_ms=mesh.now_ms),
         events=SimpleNamespace(add=lambda kind, text: events.append(kind)),
@@ -195,3 +198,14 @@ async def test_a_cleanup_that_keeps_failing_is_shown_until_it_succeeds(mesh):
         await trio.sleep(2 * RETRY_S)
         assert cleanup.warnings() == []
         nursery.cancel_scope.cancel()
+
+
+async def test_the_image_of_a_removed_app_stays_while_a_checkpoint_needs_it(mesh):
+    image = await mesh.deploy("web", "base")
+    mesh.ledger.state.apps.clear()
+    mesh.ledger.state.releases.clear()
+    mesh.ledger.passed_ms += CLAIM_MS
+    mesh.pinned.add(image.digest)
+    assert not await mesh.sweep(prune=True)
+    mesh.pinned.clear()
+    assert image.digest in {marker.digest for marker in await mesh.sweep(prune=True)}

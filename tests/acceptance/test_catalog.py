@@ -241,3 +241,20 @@ def test_an_install_that_ended_with_its_node_can_be_removed_and_repeated(node, t
     succeed(node, "projects", "rm", "jotter", "--yes")
     succeed(node, "catalog", "install", "--from", folder)
     assert answer(node, "jotter", "/clock")["clock"] == 200
+
+
+@pytest.mark.nightly
+def test_a_program_is_restored_and_cloned_and_both_can_be_updated(node, tmp_path):
+    folder = write_entry(tmp_path / "entry")
+    succeed(node, "catalog", "install", "--from", folder)
+    before = answer(node, "jotter", "/add/first")
+    succeed(node, "projects", "rm", "jotter")
+    succeed(node, "apps", "restore", "jotter", "--yes")
+    assert answer(node, "jotter")["notes"] == before["notes"]
+
+    secrets = node.run("apps", "clone", "jotter", "pad", "--dry-run", "--json").json["secrets"]
+    succeed(node, "apps", "clone", "jotter", "pad", *(f"--keep-secret={name}" for name in secrets))
+    write_entry(tmp_path / "entry", "1.1")
+    succeed(node, "catalog", "update", "pad", "--from", folder)
+    assert answer(node, "pad", "/add/second")["VERSION"] == "1.1"
+    assert (answer(node, "jotter")["VERSION"], answer(node, "jotter")["notes"]) == ("1.0", before["notes"])

@@ -125,3 +125,26 @@ def test_a_broken_front_page_is_rolled_back_and_every_volume_was_saved(mesh, nod
     done = node.run("deploy", str(site), "--compose")
     assert (done.status, "warning: db: continuing without a new snapshot" in done.err) == (0, True), done.err
     assert "no snapshot of site-db/data" in node.run("projects", "rollback", "site", "--dry-run").out
+
+
+def test_a_project_is_cloned_renamed_and_restored_after_its_removal(node, tmp_path):  # noqa: F811
+    def succeed(*words):
+        done = node.run(*words)
+        assert done.status == 0, done.out + done.err
+
+    compose = WIKI.replace("18091", "18096").replace("18092", "18097")
+    deploy(node, write(tmp_path / "docs", {"compose.yaml": compose, ".env": "MODE=live\nSTART=true\n"}))
+    inside(node, "docs-web", "sh", "-c", "echo first > /data/note")
+
+    succeed("apps", "clone", "docs", "trial", "--keep-secret", "MODE")
+    assert inside(node, "trial-web", "cat", "/data/note") == "first\n"
+    inside(node, "trial-db", "sh", "-c", "echo copy > /www/index.html; rm /data/note")
+    assert inside(node, "trial-web", "wget", "-qO-", "http://db:8000/") == "copy\n"
+    assert not node.client.get("/v1/apps/trial-db")["published"]
+
+    succeed("apps", "rename", "docs", "manual")
+    succeed("projects", "rm", "manual")
+    succeed("apps", "restore", "manual", "--yes")
+    assert inside(node, "manual-web", "cat", "/data/note") == "first\n"
+    assert inside(node, "manual-web", "wget", "-qO-", "http://db:8000/") == "live\n"
+    assert node.client.get("/v1/apps/manual-db")["published"]

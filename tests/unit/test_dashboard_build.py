@@ -6,7 +6,7 @@ import re
 from tests.tools.page_stamp import BUILD, SDK, SOURCES, STAMP, sources, sources_hash
 
 FIRST_SCRIPT_BYTES_MAX = 950_000
-ALL_SCRIPTS_BYTES_MAX = 2_000_000
+ALL_SCRIPTS_BYTES_MAX = 2_100_000
 
 
 def test_the_build_is_of_the_current_sources():

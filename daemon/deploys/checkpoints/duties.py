@@ -33,8 +33,11 @@ logger = logging.getLogger(__name__)
 SETTLED_MS = 10 * 60 * 1000
 """A daily checkpoint waits this long after a deploy, so that a new app has created its data."""
 
+STARTED_MS = 3 * 60 * 1000
+"""It also waits this long after an election, because the nodes may be starting their apps after a power cut."""
+
 BUSY_MS = 6 * 3600 * 1000
-"""It waits no longer than this for an app that is deployed all the time."""
+"""The longest wait for an app that is deployed all the time."""
 
 EMPTY_GROUPS_MAX = 50
 """Of removed groups without data. Each takes one of the mesh's secrets for a week."""
@@ -43,8 +46,9 @@ EMPTY_GROUPS_MAX = 50
 class Duties:
     """The work of one term."""
 
-    def __init__(self, services: AppComponents) -> None:
+    def __init__(self, services: AppComponents, began_ms: int) -> None:
         self._services = services
+        self._began_ms = began_ms
         self._locks: dict[str, bytes] = {}  # the marks at the last look
         self._stale: set[str] = set()  # the groups whose lock nobody has renewed since then
         self._busy: set[str] = set()
@@ -98,7 +102,7 @@ class Duties:
 
     async def _take_daily(self) -> None:
         services, state, now_ms = self._services, self._services.ledger.state, wall_ms()
-        if not GATE.allows(LEVEL):
+        if not GATE.allows(LEVEL) or abs(now_ms - self._began_ms) < STARTED_MS:
             return
         histories, restoring, due = services.checkpoints.all(), pending_groups(services), []
         since, self._due_since_ms = self._due_since_ms, {}

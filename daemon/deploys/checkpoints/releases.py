@@ -89,8 +89,10 @@ async def plan_creation(
         shared_secrets: Those of the mesh that the checkpoint has.
     """
     state, name, earlier = services.ledger.state, saved.release.app, saved.manifest
-    removal = next((each for each in reversed(history) if each.reason == "removal" and name in each.apps), None)
-    removed = None if removal is None else await read_state(services, group, removal)
+    latest = next((each for each in reversed(history) if name in each.apps and each.reason != "copy"), None)
+    removed = None
+    if latest is not None and latest.reason in ("removal", "rollback"):  # after any other, its access may have changed
+        removed = await read_state(services, group, latest)
     last = None if removed is None else removed.apps[name]
     manifest = rollbacks.with_access_of(earlier, _closed(earlier) if last is None else last.manifest)
     secrets, domains = dict(saved.secrets), [] if last is None else list(last.domains)

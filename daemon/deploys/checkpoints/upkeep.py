@@ -8,6 +8,7 @@ import trio
 
 from consensus.ledger.leadership import Term, while_leading
 from daemon.apps.projects import CHECKPOINTS_PREFIX, RESTORE_PREFIX
+from daemon.base.clock import wall_ms
 from daemon.deploys.components import AppComponents
 
 INTERVAL_S = 30.0
@@ -19,13 +20,14 @@ async def keep_checkpoints(services: AppComponents) -> None:
     wait = services.change_signal.reader()
 
     async def lead(term: Term) -> None:
+        began_ms = wall_ms()
         while term.is_current() and not _has_work(services):
             await wait(inf)
         await trio.sleep(INTERVAL_S)
         if term.is_current():
             from daemon.deploys.checkpoints.duties import Duties
 
-            duties = Duties(services)
+            duties = Duties(services, began_ms)
             while term.is_current():
                 await duties.look()
                 await trio.sleep(INTERVAL_S)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from daemon.apps.volumes import repositories
-from daemon.deploys.projects import dump_cleanup
+from daemon.deploys.checkpoints import history
 from daemon.disk import walk
 from daemon.disk.kinds import BUCKETS, PATHS
 from daemon.disk.local import SPARE, labels_with
@@ -79,7 +79,7 @@ def test_a_walk_that_reaches_a_limit_says_so(tmp_path: Path, monkeypatch: pytest
 
 
 def test_the_system_buckets_have_kinds() -> None:
-    assert {repositories.BUCKET, archive_store.BUCKET, dump_cleanup.BUCKET} < BUCKETS.keys()
+    assert {repositories.BUCKET, archive_store.BUCKET, history.BUCKET} < BUCKETS.keys()
 
 
 def test_a_prune_works_on_a_full_disk_and_spares_a_running_build(tmp_path: Path, monkeypatch) -> None:

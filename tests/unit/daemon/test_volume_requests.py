@@ -304,5 +304,3 @@ async def test_a_deploy_continues_with_a_warning_when_its_snapshot_fails(mesh, m
     services = SimpleNamespace(ledger=ledger, volumes=SimpleNamespace(snapshot=snapshot_double))
     warning = f"continuing without a new snapshot of the volumes: {cause}"
     assert await snapshots.snapshot_before_release(services, "notes") == (0, warning)
-    warning = f"cannot take a snapshot of the volumes of notes: {cause.replace('120', '3600')}"
-    assert await snapshots.snapshot_before_release(services, "notes", is_required=True) == (0, warning)

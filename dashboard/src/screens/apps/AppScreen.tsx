@@ -24,7 +24,6 @@ import { RestartDialog } from "@/screens/apps/RestartDialog";
 import { ScaleDialog } from "@/screens/apps/ScaleDialog";
 import { ChangesBar } from "@/screens/apps/settings/ChangesBar";
 import { StartDialog, StopDialog } from "@/screens/apps/StopDialogs";
-import { VolumesTab } from "@/screens/apps/VolumesTab";
 import { InstalledNote } from "@/screens/catalog/InstalledNote";
 import { useHistory } from "@/screens/history/data";
 import { HistoryCard, HistoryNotices } from "@/screens/history/parts";
@@ -34,6 +33,7 @@ import type { App, AppHistory } from "@sdk/schema";
 
 const SettingsTab = onDemand(async () => (await import("@/screens/apps/settings/SettingsTab")).SettingsTab);
 const VariablesTab = onDemand(async () => (await import("@/screens/apps/settings/VariablesTab")).VariablesTab);
+const VolumesTab = onDemand(async () => (await import("@/screens/apps/VolumesTab")).VolumesTab);
 const TerminalTab = onDemand(async () => (await import("@/screens/apps/terminal/TerminalTab")).TerminalTab);
 
 const PARENT = { label: "Apps", href: "/apps" };

@@ -132,19 +132,23 @@ def test_a_project_is_cloned_renamed_and_restored_after_its_removal(node, tmp_pa
         done = node.run(*words)
         assert done.status == 0, done.out + done.err
 
+    def shell(app, script):  # an app restarts once, when its imported volume becomes replicated
+        return wait_until(f"{app} to answer", lambda: node.run("apps", "exec", app, "--", "sh", "-c", script).out)
+
     compose = WIKI.replace("18091", "18096").replace("18092", "18097")
     deploy(node, write(tmp_path / "docs", {"compose.yaml": compose, ".env": "MODE=live\nSTART=true\n"}))
     inside(node, "docs-web", "sh", "-c", "echo first > /data/note")
 
-    succeed("apps", "clone", "docs", "trial", "--keep-secret", "MODE")
-    assert inside(node, "trial-web", "cat", "/data/note") == "first\n"
-    inside(node, "trial-db", "sh", "-c", "echo copy > /www/index.html; rm /data/note")
-    assert inside(node, "trial-web", "wget", "-qO-", "http://db:8000/") == "copy\n"
-    assert not node.client.get("/v1/apps/trial-db")["published"]
+    succeed("apps", "clone", "docs", "trial")
+    succeed("secrets", "set", "MODE=copy", "--app", "trial-db")
+    succeed("projects", "start", "trial")
+    assert shell("trial-web", "cat /data/note") == "first\n"
+    assert shell("trial-web", "rm -f /data/note; wget -qO- http://db:8000/") == "copy\n"
+    assert not any(each["published"] for each in node.client.get("/v1/projects/trial")["services"])
 
     succeed("apps", "rename", "docs", "manual")
     succeed("projects", "rm", "manual")
     succeed("apps", "restore", "manual", "--yes")
-    assert inside(node, "manual-web", "cat", "/data/note") == "first\n"
-    assert inside(node, "manual-web", "wget", "-qO-", "http://db:8000/") == "live\n"
-    assert node.client.get("/v1/apps/manual-db")["published"]
+    assert shell("manual-web", "cat /data/note") == "first\n"
+    assert shell("manual-web", "wget -qO- http://db:8000/") == "live\n"
+    assert all(each["published"] for each in node.client.get("/v1/projects/manual")["services"])

@@ -120,6 +120,9 @@ class _Saving:
 
     async def prepare(self, stack: AsyncExitStack, reason: str) -> None:
         services = self._services
+        if self._is_required:
+            for app in self._data.volumes:
+                await services.volumes.wait_for_conversion(app)
         if self._data.databases and GATE.allows(LEVEL):
             from daemon.deploys.checkpoints.databases import archived_databases
 

@@ -51,6 +51,7 @@ async def add_data(
     for app in sorted({*target.volumes, *(target.apps.keys() & state.volumes.apps.keys())}):
         has_left = app in state.apps and app not in members  # a deploy has taken it out of the project
         if not has_left:
+            await services.volumes.wait_for_conversion(app)
             _add_volumes(services, plan, app, target, manifests)
     add_databases(state, plan, target, manifests, wall_ms())
     await _check_archive(services, plan, target)

@@ -122,6 +122,7 @@ async def _delete_volume(services: AppComponents, app: str, name: str) -> None:
         _require_removed(services, app)
         if services.is_ending():
             raise UnavailableError("its node is stopping")
+        await services.volumes.wait_for_conversion(app)
         seen = services.change_signal.count
         try:
             removal = for_volumes(plan_removal(current_view(services), app, name))

@@ -207,7 +207,7 @@ def test_an_app_with_data_gets_a_checkpoint_each_day_and_a_removed_one_without_d
     require_restic()
     (clock := tmp_path / "clock").write_text("+0\n")
     with cluster(tmp_path / "mesh") as made:
-        made.environment |= clock_from(clock)
+        made.environment |= clock_from(clock) | {"NO_FAKE_STAT": "1"}  # Python would rewrite its bytecode
         app = LedgerApp(node := made.start(1)[0], "shop")
         app.deploy(tmp_path / "shop", "1")
         app.add("a")

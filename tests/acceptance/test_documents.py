@@ -869,10 +869,11 @@ def _instances(ask: Asker, engine: Engine) -> None:
 
 
 def _sql_history(ask: Asker) -> None:
+    ask("POST", "/v1/db/query", {"sql": "CREATE TABLE saved (id int PRIMARY KEY)"})
     point = ask("POST", "/v1/db/history", {})["id"]
     assert point in [each["id"] for each in ask("GET", "/v1/db/history")["points"]]
     assert ask("GET", f"/v1/db/history/tables?point={point}")["tables"]
-    ask("POST", "/v1/db/history/restore", {"table": "users"})
+    assert ask("POST", "/v1/db/history/restore", {"table": "saved"})["restored"]
 
 
 def _shards(ask: Asker) -> None:

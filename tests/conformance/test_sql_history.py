@@ -227,6 +227,14 @@ def test_sharded_tables_come_back_sharded(history: History, monkeypatch: pytest.
     assert history.run("SELECT strategy FROM freecloud_tables") == [("hash",), ("hash",)]
 
 
+def test_a_sharded_table_without_a_primary_key_is_copied(history: History) -> None:
+    history.run("""CREATE TABLE s ("Land" text NOT NULL, n int) WITH (shard_key = "Land")""")
+    history.run("INSERT INTO s VALUES ('de', NULL)")
+    history.save()
+    history.table("s")
+    assert history.run("TABLE s_at_1") == [("de", None)]
+
+
 MIGRATION = """
 DROP TABLE "Or.ders"; ALTER TABLE people DROP mail CASCADE; DELETE FROM people; CREATE TABLE newer (m mood);
 SELECT nextval('people_id_seq'), nextval('"it''s"'); CREATE TABLE public.newer (); DELETE FROM public.notes;

@@ -36,7 +36,15 @@ from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import ForPart
 from mesh.errors import FreecloudError
 from storage.chunks.chunks import ChunkCipher
-from storage.index.index_entries import FILES, MakeBucket, SetVersioning, StoredObject, Version, Versioning
+from storage.index.index_entries import (
+    FILES,
+    ChangeBucket,
+    MakeBucket,
+    SetVersioning,
+    StoredObject,
+    Version,
+    Versioning,
+)
 from storage.index.index_rules import PART, version_name
 from storage.objects.incoming import Upload
 from storage.objects.objects import Objects
@@ -89,6 +97,8 @@ class Schedule:
             await world.nursery.start(node.run)
         await world.keys.make(BUCKET_ID, deadline=math.inf)
         await world.ledger.propose(ForPart(PART, FILES.encode(MakeBucket(BUCKET, BUCKET_ID))), deadline=math.inf)
+        without_old_copies = ChangeBucket(BUCKET, keeps_old_copies=False)  # they would stay for a week
+        await world.ledger.propose(ForPart(PART, FILES.encode(without_old_copies)), deadline=math.inf)
         steps: tuple[Step, ...] = (*[self._upload] * 4, self._delete, self._collect, self._copy)
         if rng.random() < KEEP_VERSIONS:
             await world.ledger.propose(

@@ -226,7 +226,8 @@ async def _run(seed: int, rng: random.Random, folder: Path) -> list[str]:
         world.set_disks(DISKS[seed % len(DISKS)])
         for number, (bucket, min_copies) in enumerate(MIN_COPIES.items()):
             await world.keys.make(str(number) * 32, deadline=math.inf)
-            for change in (MakeBucket(bucket, str(number) * 32), ChangeBucket(bucket, min_copies=min_copies)):
+            settings = ChangeBucket(bucket, min_copies=min_copies, keeps_old_copies=False)
+            for change in (MakeBucket(bucket, str(number) * 32), settings):
                 await world.ledger.propose(ForPart(PART, FILES.encode(change)), deadline=math.inf)
         with _watching(world):
             for node in world.small.values():

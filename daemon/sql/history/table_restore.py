@@ -326,6 +326,8 @@ class _Copy:
                 if exists is None or not _labels(saved.get(user_type, "")) <= _labels(present.get(user_type, "")):
                     self._observer.warn(f"the column {name} is restored as text, because {user_type} has changed")
                     kind = "text[]" if kind.endswith("[]") else "text"
+            if f"shard_key = {literal(unquoted(name))}" in self._header["sharding"]:
+                kind += " NOT NULL"
             yield f"{name} {kind}" + (f" GENERATED ALWAYS AS ({expression}) STORED" if expression else "")
 
     def _fill(self) -> None:

@@ -29,7 +29,7 @@ SETTINGS |= {"shelf-capped": {"resources.memory": "96Mi"}}
 def check_apps(node: Daemon) -> None:
     wait_serving(node)
     for app in WITH_VOLUMES:
-        assert node.get(app, NOTE)[2] == b"kept"
+        wait_until(f"{app} answers", lambda app=app: node.get(app, NOTE)[2] == b"kept")  # a conversion restarts it
     for app, expected in SETTINGS.items():
         settings = {each["key"]: each["value"] for each in node.client.get(f"/v1/apps/{app}")["settings"]}
         assert {key: settings[key] for key in expected} == expected

@@ -207,6 +207,6 @@ def test_a_volume_is_not_left_behind_unasked_nor_restored_unseen_and_the_keys_go
     wait_until("the replica is unassigned", lambda: not has_replica(node, "memo"))
     run(node, "volumes", "rm", "memo/data", "--yes")
     assert held(node, "memo") is None
-    wait_until("the record has expired", lambda: node.run("apps", "purge", "memo", "--dry-run").status, limit_s=120)
+    assert "no data; its release and secrets stay for a week" in run(node, "apps", "removed").out
     run(node, "deploy", source)
     assert seen(node, "memo")["KEY"] != key

@@ -335,6 +335,8 @@ def _stored_fields(part: Any) -> dict[str, Any]:
 
 def decode(record: bytes | None) -> list[Checkpoint]:
     """Raises DamagedError."""
+    if not record:
+        return []
     kinds = {
         "apps": SavedApp,
         "volumes": SavedVolumes,
@@ -344,7 +346,7 @@ def decode(record: bytes | None) -> list[Checkpoint]:
     }
     try:
         history = []
-        for stored in json.loads(zlib.decompress(record)) if record else ():
+        for stored in json.loads(zlib.decompress(record)):
             for key, kind in kinds.items():
                 stored[key] = {name: kind(**part) for name, part in stored.get(key, {}).items()}
             history.append(Checkpoint(stored.pop("before"), **stored))

@@ -201,7 +201,7 @@ async def _add_bucket(
         return
     rewind = await BucketHistory(services.files).plan(source, position_of(saved))
     if not rewind.is_complete:
-        text = f"some of the files that the bucket {source} had then may be gone for good"
+        text = f"some of the files that the bucket {source} had then may be permanently deleted"
         plan["warnings"].append(f"{text}; see `freecloud storage buckets` for the limit on its old copies")
     plan["buckets"].append(name)
     if exists and (saved.source or rewind.replaced or rewind.removed):

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 LOOK_S = 60.0
 
 BEFORE_S = 10.0
-"""How long a statement waits for the point that precedes it."""
+"""The longest wait of a statement for the point that precedes it."""
 
 
 class SqlHistory:
